@@ -93,7 +93,7 @@ pub(super) struct Attempt {
 pub(super) struct ChangeMarks {
     pub(super) listing: u64,
     pub(super) tally: u64,
-    /// When more requests had started than ended since the previous update.
+    /// When prompts had been sent, or more requests had started than ended, since the previous update.
     pub(super) sent: u64,
     pub(super) engine: u64,
     pub(super) load: u64,
@@ -290,9 +290,11 @@ impl GossipedEndpoint {
         let now = listed.endpoint.in_flight.own();
         let under_way = listed.endpoint.in_flight.own_under_way();
         let reading = listed.endpoint.in_flight.reading().report();
-        if std::mem::replace(&mut self.under_way, under_way) != under_way
-            || std::mem::replace(&mut self.reading, reading) != reading
-        {
+        if self.reading.sent != reading.sent || self.reading.unseen_us != reading.unseen_us {
+            self.changed.sent = update;
+        }
+        if (self.under_way, self.reading) != (under_way, reading) {
+            (self.under_way, self.reading) = (under_way, reading);
             self.changed.tally = update;
         }
         let before = std::mem::replace(&mut listed.read, now);

@@ -8,7 +8,7 @@ use crate::{
     links::Gossip,
     prefix::tests::{endpoint, view},
 };
-use convoy_picking::endpoints::PoolEndpoint;
+use convoy_picking::endpoints::{PoolEndpoint, PromptWork};
 
 /// How long it takes until another replica is sent news of a request to `sent`, after `meanwhile`.
 async fn sent_after(sent: &Arc<PoolEndpoint>, meanwhile: impl FnOnce(&GossipHandle)) -> Duration {
@@ -58,4 +58,15 @@ fn new_requests_are_urgent_and_ended_ones_are_not() {
     assert_eq!(pending(&|| one.in_flight.started(1, 100)), PendingChanges::Urgent);
     assert_eq!(pending(&|| one.in_flight.finished(1, 100)), PendingChanges::Deferrable);
     assert_eq!(pending(&|| ()), PendingChanges::None);
+}
+
+#[test]
+fn a_prompt_is_told_in_the_same_frame_as_its_request() {
+    let (one, now) = (endpoint("a", 0), clock::now());
+    let mut mesh = Mesh::new(GossipHandle::default().identity().clone());
+    one.in_flight.started(1, 100);
+    one.in_flight.reading().started(PromptWork::of(100, 100), now);
+    mesh.update(&view(&[&one]));
+    let frame = mesh.frame(&mut Cursor::default(), now);
+    assert_eq!(frame.readings.unwrap().unread_tokens, [100]);
 }
