@@ -195,6 +195,22 @@ pub struct ChainBuilder<'params> {
     chain: Vec<BlockHash>,
 }
 
+/// Where a chain ended, so that text which comes later can [continue](ChainBuilder::continuing) it.
+///
+/// It holds the text after the last whole block.
+#[derive(Clone)]
+pub struct ChainEnd {
+    parent: u64,
+    partial: Vec<u8>,
+}
+
+impl fmt::Debug for ChainEnd {
+    /// Shows nothing of the text.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("ChainEnd").finish_non_exhaustive()
+    }
+}
+
 impl<'params> ChainBuilder<'params> {
     /// Begins a chain for `model` and the request's cache salt, if it has one: both are part of
     /// every hash.
@@ -212,6 +228,12 @@ impl<'params> ChainBuilder<'params> {
         chain.clear();
         let parent = params.seed(model, salt);
         Self { params, key: params.key_words(), parent, partial: Vec::new(), chain }
+    }
+
+    /// Goes on at `end`, which was made with the same `params`, and appends blocks to `chain`.
+    pub fn continuing(params: &'params HashParams, end: ChainEnd, chain: Vec<BlockHash>) -> Self {
+        let ChainEnd { parent, partial } = end;
+        Self { params, key: params.key_words(), parent, partial, chain }
     }
 
     /// Takes the next piece of text.
@@ -242,6 +264,11 @@ impl<'params> ChainBuilder<'params> {
     /// The chain of all whole blocks, at most [`CHAIN_BLOCKS_MAX`].
     pub fn finish(self) -> Vec<BlockHash> {
         self.chain
+    }
+
+    /// Like [`ChainBuilder::finish`], for a chain that may go on.
+    pub fn pause(self) -> (Vec<BlockHash>, ChainEnd) {
+        (self.chain, ChainEnd { parent: self.parent, partial: self.partial })
     }
 
     fn push(&mut self, content: u64) {

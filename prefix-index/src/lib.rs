@@ -26,8 +26,8 @@ pub use command::{
     MEMBERSHIPS_MAX, ORIGINS_MAX, Origin, Outcome, Parameters, Refusal, Sequence, Stamp, Touched,
 };
 pub use hash::{
-    BLOCK_BYTES_DEFAULT, BlockHash, CHAIN_BLOCKS_MAX, ChainBuilder, HashParams, HashParamsError,
-    HashVersion,
+    BLOCK_BYTES_DEFAULT, BlockHash, CHAIN_BLOCKS_MAX, ChainBuilder, ChainEnd, HashParams,
+    HashParamsError, HashVersion,
 };
 pub use index::{
     Digest, EndpointStatistics, Index, IndexReader, Restore, RestoreError, Snapshot,

@@ -7,6 +7,7 @@
 mod error;
 mod grpc;
 mod response_id;
+mod text;
 mod usage;
 
 use std::sync::LazyLock;
@@ -19,6 +20,7 @@ use super::{Api, json::Lexer};
 
 pub use error::{AnswerError, answer_error};
 pub use response_id::response_id;
+pub use text::AnswerText;
 pub use usage::Usage;
 
 /// Bytes kept of earlier chunks: more than a key that was cut.

@@ -17,7 +17,7 @@ mod names;
 mod protobuf;
 mod request;
 
-pub use answer::{AnswerError, AnswerReader, Usage, answer_error, response_id};
+pub use answer::{AnswerError, AnswerReader, AnswerText, Usage, answer_error, response_id};
 pub use api::Api;
 pub use canonical::{PIECES_MAX, PieceSource, Prompts};
 pub use errors::ErrorFormat;

@@ -117,3 +117,16 @@ fn block_sizes_outside_the_range_are_refused() {
         assert_eq!(refused, Err(HashParamsError::BlockBytes { block_bytes }));
     }
 }
+
+#[test]
+fn a_chain_is_the_same_wherever_it_was_paused() {
+    let (params, text) = (params(16), text(70));
+    for cut in 0..=text.len() {
+        let mut builder = ChainBuilder::new(&params, "llama", None);
+        builder.update(&text[..cut]);
+        let (begun, end) = builder.pause();
+        let mut builder = ChainBuilder::continuing(&params, end, begun);
+        builder.update(&text[cut..]);
+        assert_eq!(builder.finish(), chain(&params, "llama", None, &text), "at {cut}");
+    }
+}

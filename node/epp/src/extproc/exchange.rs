@@ -354,8 +354,7 @@ impl Exchange {
         outcome::sent(&picked, observed.is_some(), &context.service, now);
         if let Some(stands_for) = observed {
             record.response.stands_for = stands_for;
-            let lengths = context.service.view.token_lengths();
-            let watch = ResponseWatch::of_request(request, &picked, record, recorder, lengths);
+            let watch = ResponseWatch::of_request(request, &picked, record, recorder, context);
             self.watch = Some(Box::new(watch));
         } else {
             picked.sent_unobserved(now);

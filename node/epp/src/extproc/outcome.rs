@@ -5,14 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use convoy_formats::{AnswerError, Api, answer_error};
+use convoy_formats::{AnswerError, AnswerText, Api, answer_error};
 use convoy_picking::endpoints::{EndpointEvent, EndpointTrouble, PoolEndpoint};
 use convoy_proto::hot::HeaderList;
 use convoy_system::clock;
 use smallvec::SmallVec;
 
 use super::{picked_endpoint::PickedEndpoint, record::RequestRecord, service::Service};
-use crate::prefix::Sighting;
+use crate::prefix::{AnswerChain, PromptScratch, Sighting};
 
 /// An answer that has gone on for so long goes well: some take minutes.
 const WELL_AFTER: Duration = Duration::from_secs(1);
@@ -26,6 +26,8 @@ pub(super) struct OutcomeWatch {
     prefill: Option<Arc<PoolEndpoint>>,
     /// Until the endpoints have read the prompt, or have not. The last is that of `endpoint`.
     sightings: SmallVec<[Sighting; 1]>,
+    /// `None` if no later prompt will find the answer cached.
+    answer: Option<AnswerChain>,
     phase: AnswerPhase,
     /// Whether errors can be told from text.
     is_json: bool,
@@ -43,9 +45,16 @@ enum AnswerPhase {
 }
 
 impl OutcomeWatch {
-    /// Watches the answer to a request that goes to `picked`.
-    pub(super) fn new(picked: &PickedEndpoint, api: Api) -> Self {
+    /// Watches the answer to a request that goes to `picked`, and whose prompt was looked up last in `prompt`.
+    pub(super) fn new(
+        picked: &PickedEndpoint,
+        api: Api,
+        is_streamed: bool,
+        prompt: &mut PromptScratch,
+    ) -> Self {
+        let text = AnswerText::new(api, is_streamed);
         Self {
+            answer: text.and_then(|text| AnswerChain::after(prompt, picked.sightings.last(), text)),
             endpoint: Arc::clone(&picked.endpoint),
             prefill: picked.prefill.clone(),
             sightings: picked.sightings.clone(),
@@ -104,6 +113,9 @@ impl OutcomeWatch {
         if let Some(error) = answer_error(chunk).filter(|_| self.is_json) {
             return self.fail(error, service, now);
         }
+        if let Some((answer, prefixes)) = self.answer.as_mut().zip(service.prefixes.as_ref()) {
+            answer.feed(chunk, prefixes);
+        }
         match self.phase {
             AnswerPhase::Awaited => {
                 self.phase = AnswerPhase::Begun { at: now };
@@ -124,7 +136,11 @@ impl OutcomeWatch {
                 confirm(&std::mem::take(&mut self.sightings), service);
                 self.learn(EndpointEvent::WentWell, now);
             }
-            AnswerPhase::GoesWell | AnswerPhase::Over => {}
+            AnswerPhase::GoesWell => {}
+            AnswerPhase::Over => return,
+        }
+        if let Some((answer, prefixes)) = self.answer.take().zip(service.prefixes.as_ref()) {
+            answer.finish(&self.endpoint, prefixes, now);
         }
     }
 

@@ -45,13 +45,13 @@ impl PromptWatch {
     /// Counts the prompt of a request that goes to `picked` at `sent_at`.
     pub(super) fn new(
         picked: &PickedEndpoint,
-        wants_stream: bool,
+        shows_first_token: bool,
         stands_for: u32,
         sent_at: Instant,
     ) -> Self {
         let reader = Arc::clone(picked.prefill.as_ref().unwrap_or(&picked.endpoint));
         let (answering, reading) = (Arc::clone(&picked.endpoint), picked.reading);
-        let phase = if wants_stream {
+        let phase = if shows_first_token {
             reader.in_flight.reading().started(reading.work, sent_at);
             PromptPhase::Unread
         } else {

@@ -26,7 +26,6 @@ use super::{
 };
 use crate::{
     metrics::{Failure, Recorder},
-    pool::TokenLengths,
     prefix::Prefixes,
     queue::EvictableRequest,
 };
@@ -133,7 +132,7 @@ impl ResponseWatch {
         picked: &PickedEndpoint,
         record: &RequestRecord,
         recorder: Arc<Recorder>,
-        token_lengths: &TokenLengths,
+        context: &mut ThreadContext,
     ) -> Self {
         let (endpoint, stands_for) = (Arc::clone(&picked.endpoint), record.response.stands_for);
         let (tokens, prefill) = match &picked.prefill {
@@ -145,13 +144,18 @@ impl ResponseWatch {
         };
         let running = RunningRequest::new(endpoint, Arc::clone(&recorder), stands_for, tokens);
         let sent_at = record.pick.as_ref().map_or(record.started_at, |pick| pick.started_at);
-        let prompt = PromptWatch::new(picked, request.wants_stream(), stands_for, sent_at);
         let api = request.scanned().map_or(Api::default(), |read| read.api);
+        // A stream of OpenAI's responses begins before its prompt is read.
+        let shows_first_token = request.wants_stream() && api != Api::Responses;
+        let prompt = PromptWatch::new(picked, shows_first_token, stands_for, sent_at);
+        let outcome =
+            || OutcomeWatch::new(picked, api, request.wants_stream(), &mut context.prompt);
+        let token_lengths = context.service.view.token_lengths();
         Self {
             running: Some(running),
             prompt: Some(prompt),
             prefill,
-            outcome: record.has_body.then(|| OutcomeWatch::new(picked, api)),
+            outcome: record.has_body.then(outcome),
             believed: BelievedPrompt::new(request, picked, record, token_lengths),
             session_tokens: picked.session_tokens.clone(),
             rename: Rename::new(record.target_model(), &record.model),

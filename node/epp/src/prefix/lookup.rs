@@ -231,7 +231,7 @@ impl Prefixes {
         }
     }
 
-    fn sight(
+    pub(super) fn sight(
         &self,
         endpoint: &Arc<PoolEndpoint>,
         now: Instant,
@@ -298,17 +298,20 @@ impl Prefixes {
             length.unread_bytes = all.saturating_sub(length.text.bytes());
         }
         length.tokens = self.token_lengths.tokens(model, length.text, length.unread_bytes);
-        let chain = builder.map(ChainBuilder::finish).unwrap_or_default();
+        let Some((chain, end)) = builder.map(ChainBuilder::pause) else { return };
+        scratch.end = (!is_cut && request.prompts.count() == 1).then_some(end);
         scratch.chains.push(&chain);
         scratch.chain = chain;
     }
 
     /// Bytes of the next prompt that are hashed, after those in `chains`.
     fn bytes_left(&self, chains: &Chains, block_bytes: usize) -> usize {
-        let blocks_max =
-            self.settings.chain_blocks_max.map_or(CHAIN_BLOCKS_MAX, |max| max as usize);
-        let blocks = blocks_max.min(CHAIN_BLOCKS_MAX).min(chains.blocks_left());
-        blocks * block_bytes
+        self.chain_blocks_max().min(chains.blocks_left()) * block_bytes
+    }
+
+    pub(super) fn chain_blocks_max(&self) -> usize {
+        let configured = self.settings.chain_blocks_max;
+        configured.map_or(CHAIN_BLOCKS_MAX, |max| CHAIN_BLOCKS_MAX.min(max as usize))
     }
 }
 

@@ -25,6 +25,10 @@ mod proposals;
 
 mod hints;
 
+mod answer_chain;
+
+pub use answer_chain::AnswerChain;
+
 mod lookup;
 
 pub use lookup::{Prefixes, PromptQuery, SessionName};

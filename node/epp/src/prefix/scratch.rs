@@ -1,7 +1,7 @@
 //! The memory in which one request's prompts are looked up, reused by each serving thread.
 
 use convoy_picking::scheduling::PromptMatch;
-use convoy_prefix_index::BlockHash;
+use convoy_prefix_index::{BlockHash, ChainEnd};
 
 use super::{chains::Chains, latest::Recent};
 use crate::pool::TextLength;
@@ -11,6 +11,8 @@ use crate::pool::TextLength;
 pub struct PromptScratch {
     pub(super) chains: Chains,
     pub(super) chain: Vec<BlockHash>,
+    /// Where the prompt ends, if there is one only and all of it was hashed.
+    pub(super) end: Option<ChainEnd>,
     pub(super) length: PromptLength,
     pub(super) recent: Vec<Recent>,
     /// The endpoints' own slots, by position in the view.
@@ -52,6 +54,7 @@ impl PromptScratch {
     /// Forgets the last prompt.
     pub fn clear(&mut self) {
         self.chains.clear();
+        self.end = None;
         self.length = PromptLength::default();
         self.matched.clear();
         self.named.clear();

@@ -107,3 +107,18 @@ async fn an_endpoint_that_the_gateway_could_not_reach_is_avoided_and_holds_nothi
     // All but the first were sent to the endpoint that served.
     picker.metric_becomes(HITS, &[], 7.0).await;
 }
+
+#[tokio::test]
+async fn an_answer_is_believed_cached_with_its_prompt_unless_it_failed() {
+    let picker = Picker::with_flags(&[]).await;
+    let gateway = picker.gateway().await;
+    let failure = "data: {\"error\": {\"message\": \"x\", \"code\": 500}}\n\n";
+    for (letter, last_event, hits) in [("a", "data: [DONE]\n\n", 1.0), ("b", failure, 1.5)] {
+        let event = format!("data: {{\"choices\":[{{\"text\":\"{}\"}}]}}\n\n", letter.repeat(1024));
+        let mut answer = streamed(last_event);
+        answer.insert(1, response_body(event, MORE));
+        ask(&gateway, letter, answer).await;
+        ask(&gateway, &letter.repeat(2), status("200")).await;
+        picker.metric_becomes(HITS, &[], hits).await;
+    }
+}

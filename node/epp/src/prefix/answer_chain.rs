@@ -1,0 +1,98 @@
+//! An answer as the continuation of its prompt's chain. The engine caches what it writes, and the conversation's next
+//! prompt brings it back.
+
+use std::{fmt, sync::Arc, time::Instant};
+
+use convoy_formats::AnswerText;
+use convoy_picking::endpoints::PoolEndpoint;
+use convoy_prefix_index::{BlockHash, ChainBuilder, ChainEnd};
+
+use super::{Prefixes, PromptScratch, Sighting, chains::Chains};
+
+/// Text is hashed when so much has come, not token by token.
+const UNHASHED_BYTES_MAX: usize = 1024;
+
+/// An answer whose prompt is more than so many times as long changes no pick, and is not worth a second sighting of all.
+const PROMPT_PER_ANSWER_MAX: usize = 32;
+
+/// The blocks of one answer so far.
+pub struct AnswerChain {
+    /// Its last chain is the prompt's; `None` if that has no whole block.
+    prompt: Option<Sighting>,
+    naming: u32,
+    reader: AnswerText,
+    unhashed: Vec<u8>,
+    blocks: Vec<BlockHash>,
+    /// `None` once nothing more is hashed.
+    end: Option<ChainEnd>,
+}
+
+impl AnswerChain {
+    /// Continues the prompt in `scratch`, which was `sighted` at the endpoint that answers; `None` if it has no single end.
+    pub fn after(
+        scratch: &mut PromptScratch,
+        sighted: Option<&Sighting>,
+        reader: AnswerText,
+    ) -> Option<Self> {
+        let end = scratch.end.take()?;
+        let prompt = if scratch.matched().is_some() { Some(sighted?.clone()) } else { None };
+        let naming = scratch.chains.naming();
+        Some(Self {
+            prompt,
+            naming,
+            reader,
+            unhashed: Vec::new(),
+            blocks: Vec::new(),
+            end: Some(end),
+        })
+    }
+
+    /// Takes a chunk of the response's body.
+    pub fn feed(&mut self, chunk: &[u8], prefixes: &Prefixes) {
+        self.reader.feed(chunk, &mut self.unhashed);
+        if UNHASHED_BYTES_MAX <= self.unhashed.len() {
+            self.hash(prefixes);
+        }
+    }
+
+    /// Records that `endpoint` holds the prompt with its answer, which is whole.
+    pub fn finish(mut self, endpoint: &Arc<PoolEndpoint>, prefixes: &Prefixes, now: Instant) {
+        self.hash(prefixes);
+        let prompt =
+            self.prompt.as_ref().and_then(|prompt| prompt.details().chains().iter().last());
+        let prompt = prompt.unwrap_or_default();
+        self.blocks.truncate(prefixes.chain_blocks_max().saturating_sub(prompt.len()));
+        let Some(&last) = self.blocks.last() else { return };
+        if self.blocks.len() * PROMPT_PER_ANSWER_MAX < prompt.len() {
+            return;
+        }
+        let mut chains = Chains::default();
+        chains.begin(self.naming);
+        chains.push(&[prompt, &self.blocks].concat());
+        prefixes.last_uses.used(last, endpoint.slot, now);
+        if let Some(sighting) = prefixes.sight(endpoint, now, &chains) {
+            prefixes.confirm(&sighting);
+        }
+    }
+
+    fn hash(&mut self, prefixes: &Prefixes) {
+        let text = std::mem::take(&mut self.unhashed);
+        let published = prefixes.published.load();
+        // Blocks get other names when a replica joins its cluster.
+        let Some(end) = self.end.take().filter(|_| published.naming.number == self.naming) else {
+            return;
+        };
+        let blocks = std::mem::take(&mut self.blocks);
+        let mut builder = ChainBuilder::continuing(&published.naming.params, end, blocks);
+        builder.update(&text);
+        let (blocks, end) = builder.pause();
+        (self.blocks, self.end) = (blocks, Some(end));
+    }
+}
+
+impl fmt::Debug for AnswerChain {
+    /// Shows nothing of the text.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("AnswerChain").field("blocks", &self.blocks.len()).finish_non_exhaustive()
+    }
+}
