@@ -40,6 +40,7 @@ fn push(queue: &mut FlowQueue, tenant: &Arc<str>, now: Instant) {
         tenant: Arc::clone(tenant),
         bytes: 1000,
         arrived_at: now,
+        reading: Duration::ZERO,
         wanted_at: None,
         wait_max: None,
     };

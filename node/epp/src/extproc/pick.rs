@@ -1,10 +1,13 @@
 //! Picks the endpoint for a request that was read.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use convoy_picking::{
-    endpoints::{EndpointReading, PoolEndpoint, TOKENS_MIN, View},
+    endpoints::{EndpointReading, PoolEndpoint, PromptWork, TOKENS_MIN, View},
     scheduling::{Candidate, NoEndpoint, PickContext, SessionMatches},
 };
 use convoy_system::clock;
@@ -16,6 +19,7 @@ use super::{
     recent_picks::PickScores,
     record::{PickOutcome, PickRecord, RequestRecord},
     refusal::RequestRefusal,
+    service::Service,
     sessions,
     thread_context::ThreadContext,
 };
@@ -77,6 +81,29 @@ pub(super) fn pick(
         reporter.on_pick(record, endpoint, scheduling, scores);
     }
     picked
+}
+
+/// How long the prompt of `request` takes to read at the endpoint that holds most of it.
+pub(super) fn least_reading(
+    request: &IncomingRequest,
+    chunks: &[Bytes],
+    record: &RequestRecord,
+    service: &Service,
+    scratch: &mut PromptScratch,
+    now: Instant,
+) -> Duration {
+    let looked_up = service.prefixes.as_ref().map(|prefixes| {
+        let model = record.target_model();
+        let query = PromptQuery { request: request.scanned(), model, chunks, sessions: &[] };
+        prefixes.look_up(&query, &service.view.load(), now, scratch);
+        &*scratch
+    });
+    let tokens = prompt_tokens(request, looked_up);
+    let held = looked_up
+        .and_then(PromptScratch::matched)
+        .and_then(|prompt| Some(prompt.matched.iter().max()?.saturating_mul(prompt.block_tokens)));
+    let work = PromptWork::of(tokens.saturating_sub(held.unwrap_or(0)), tokens);
+    Duration::try_from_secs_f64(service.speeds.load().reading_seconds(work)).unwrap_or_default()
 }
 
 /// A request without a body generates no tokens, so any candidate will do.

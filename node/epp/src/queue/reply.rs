@@ -41,7 +41,7 @@ impl ReleasedRequest {
 
 impl Drop for ReleasedRequest {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(1, Ordering::Release);
     }
 }
 

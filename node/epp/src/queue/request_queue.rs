@@ -204,7 +204,7 @@ impl RequestQueue {
         &self.0.arguments.metrics
     }
 
-    pub(super) fn settings(&self) -> &FlowSettings {
+    pub(crate) fn settings(&self) -> &FlowSettings {
         &self.0.arguments.settings
     }
 
@@ -312,14 +312,13 @@ impl RequestQueue {
 
     /// The pool's room, and whether it has no endpoints.
     pub(super) fn room(&self, now: Instant) -> (PoolRoom, bool) {
+        // Before the detector looks: a request that is picked for in between then counts twice, and not never.
+        let released = [&*self.0.released, &self.0.released_elsewhere];
+        let released = released.map(|released| f64::from(released.load(Ordering::Acquire)));
         let (mut room, is_empty) =
             self.detect(now, |detector, context, all| detector.room(context, all));
         room.requests_max *= self.share();
-        let released = [&*self.0.released, &self.0.released_elsewhere];
-        room.requests += released
-            .iter()
-            .map(|released| f64::from(released.load(Ordering::Relaxed)))
-            .sum::<f64>();
+        room.requests += released.iter().sum::<f64>();
         (room, is_empty)
     }
 

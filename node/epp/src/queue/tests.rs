@@ -63,6 +63,7 @@ impl Replica {
             tenant: Arc::from("a"),
             bytes: 1,
             arrived_at: now,
+            reading: Duration::ZERO,
             wanted_at: None,
             wait_max: None,
         };

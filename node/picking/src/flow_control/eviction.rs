@@ -73,9 +73,9 @@ mod tests {
 
     fn push(queue: &mut FlowQueue, priority: i32, arrived_at: Instant) {
         let tenant = Arc::from("a");
-        let (wanted_at, wait_max) = (None, None);
+        let (reading, wanted_at, wait_max) = (Duration::ZERO, None, None);
         let request =
-            WaitingRequest { priority, tenant, bytes: 1, arrived_at, wanted_at, wait_max };
+            WaitingRequest { priority, tenant, bytes: 1, arrived_at, reading, wanted_at, wait_max };
         queue.push(&request).unwrap();
     }
 

@@ -68,6 +68,9 @@ const TENANTS_MAX: usize = 50_000;
 /// The time after which a request without a deadline counts as due.
 const FAR: Duration = Duration::from_hours(24 * 365);
 
+/// Where short prompts go first, so many seconds of waiting make up for one of reading: no long prompt waits for ever.
+const WAITING_PER_READING: u32 = 10;
+
 impl FlowQueue {
     pub fn new(settings: FlowSettings, now: Instant) -> Self {
         Self {
@@ -137,6 +140,9 @@ impl FlowQueue {
                 limits.usual.map_or(arrived_at + FAR, |limit| arrived_at + limit)
             }
             Ordering::ClientDeadline => request.wanted_at.unwrap_or(arrived_at + FAR),
+            Ordering::ShortestPrompt => {
+                arrived_at + request.reading.saturating_mul(WAITING_PER_READING).min(FAR)
+            }
         };
         let turn = RequestTurn { due_at, arrival: self.arrivals };
         let key = DemandKey { priority, tenant: Arc::clone(&request.tenant) };

@@ -17,6 +17,8 @@ pub struct WaitingRequest {
     pub tenant: Arc<str>,
     pub bytes: u64,
     pub arrived_at: Instant,
+    /// How long its prompt takes to read, at the endpoint that holds most of it; zero where the order does not go by it.
+    pub reading: Duration,
     /// When its client wants the first token.
     pub wanted_at: Option<Instant>,
     /// How long its client lets it wait, if that is less than the settings do.

@@ -73,6 +73,8 @@ pub enum Ordering {
     EarliestDeadline,
     /// The one that its client wants answered first, by a request header.
     ClientDeadline,
+    /// The one whose prompt is read soonest, unless others have waited much longer.
+    ShortestPrompt,
 }
 
 /// How full the pool may be for requests of each priority.

@@ -5,6 +5,7 @@ use convoy_picking::registry::{Build, PluginType};
 pub(super) const PLUGINS: &[PluginType] = &[
     (utilization_detector::TYPE, Build::Read(utilization_detector::build)),
     (concurrency_detector::TYPE, Build::Read(concurrency_detector::build)),
+    (reading_detector::TYPE, Build::Read(reading_detector::build)),
     (max_saturation_detector::TYPE, Build::Read(max_saturation_detector::build)),
     (probabilistic_admitter::TYPE, Build::Read(probabilistic_admitter::build)),
     (latency_slo_admitter::TYPE, Build::Ignoring(latency_slo_admitter::build)),
@@ -13,6 +14,8 @@ pub(super) const PLUGINS: &[PluginType] = &[
 pub(super) mod utilization_detector;
 
 mod concurrency_detector;
+
+mod reading_detector;
 
 mod max_saturation_detector;
 

@@ -9,6 +9,7 @@ pub(super) const PLUGINS: &[PluginType] = &[
     ("fcfs-ordering-policy", Build::Plain(policies::first_come)),
     ("edf-ordering-policy", Build::Plain(policies::earliest_deadline)),
     ("slo-deadline-ordering-policy", Build::Plain(policies::client_deadline)),
+    ("shortest-prompt-ordering-policy", Build::Plain(policies::shortest_prompt)),
     ("static-usage-limit-policy", Build::Read(policies::static_limit)),
     ("priority-holdback-policy", Build::Read(policies::holdback)),
     ("soft-reflective-ceiling-policy", Build::Plain(policies::reflective)),

@@ -67,6 +67,10 @@ pub(crate) fn client_deadline() -> Plugin {
     PluginRole::Ordering(Ordering::ClientDeadline).into()
 }
 
+pub(crate) fn shortest_prompt() -> Plugin {
+    PluginRole::Ordering(Ordering::ShortestPrompt).into()
+}
+
 /// `static-usage-limit-policy`
 pub(crate) fn static_limit(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let limit = parameters.number("threshold")?.unwrap_or(1.0);

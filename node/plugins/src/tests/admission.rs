@@ -2,6 +2,7 @@
 
 use convoy_picking::{
     admission::SaturationLimits,
+    endpoints::PromptWork,
     scheduling::{
         PickContext,
         fixture::{Row, World, kv_used, running, unsampled, waiting},
@@ -120,4 +121,15 @@ fn limits_from_outside_replace_those_of_the_detector() {
     assert!((saturation - 0.5).abs() < 1e-9, "{saturation}");
     let other = role!("concurrency-detector", "", SaturationDetector);
     assert!(other.with_limits(&limits).is_none());
+}
+
+#[test]
+fn a_pool_has_room_for_one_request_at_each_endpoint_that_has_nearly_read_all() {
+    let detector = role!("reading-detector", "", SaturationDetector);
+    let world = World::of(&[unsampled(), unsampled(), unsampled()]);
+    for (member, tokens) in world.view.members.iter().zip([100, 10_000]) {
+        member.endpoint.in_flight.reading().started(PromptWork::of(tokens, tokens), world.now);
+    }
+    let room = detector.room(&world.context(), &world.candidates());
+    assert!(room.has_more(1.0, 1.0) && !room.has_more(2.0, 1.0), "{room:?}");
 }

@@ -222,3 +222,31 @@ async fn the_status_and_a_pick_tell_who_waits_and_behind_whom() {
     let behind = QueuedBehind { higher_priority: 0, same_priority: 1 };
     assert_eq!(found.picks[0].figures.queued_behind, Some(behind));
 }
+
+#[tokio::test]
+async fn a_cached_prompt_passes_a_new_one_when_the_endpoint_has_read_all() {
+    let picker = Picker::start(Setup {
+        plugins: &["cost-scorer", "reading-detector", "shortest-prompt-ordering-policy"],
+        flow_control: r#"{"saturationDetector":{"pluginRef":"reading-detector"},
+            "defaultPriorityBand":{"orderingPolicyRef":"shortest-prompt-ordering-policy"}}"#,
+        parameters: &[("reading-detector", r#"{"maxBacklog":"0s"}"#)],
+        ..Setup::default()
+    })
+    .await;
+    let gateway = picker.gateway().await;
+    let ask = |letter: &str| {
+        let body =
+            format!(r#"{{"model":"m","prompt":"{}","stream":true}}"#, letter.repeat(200_000));
+        gateway.ask([request_headers(&[], MORE), request_body(body, END)])
+    };
+    let mut running = ask("a");
+    answers(&mut running, ENDPOINT).await;
+    let new = ask("b");
+    picker.metric_becomes(QUEUED, &[], 1.0).await;
+    let mut cached = ask("a");
+    picker.metric_becomes(QUEUED, &[], 2.0).await;
+
+    running.send(response_headers(&[], END));
+    answers(&mut cached, ENDPOINT).await;
+    assert!(new.is_silent());
+}

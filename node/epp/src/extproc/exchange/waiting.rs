@@ -1,17 +1,17 @@
 //! A request that waits in the queue until the pool has room for it, or runs and makes room.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use convoy_formats::ErrorFormat;
 use convoy_picking::{
-    flow_control::{CountedRequest, WaitingRequest},
+    flow_control::{CountedRequest, Ordering, WaitingRequest},
     scheduling::{PickContext, Subset},
 };
 
 use super::{Exchange, Flow, StreamError};
 use crate::{
     extproc::{
-        conversation::NextAction, incoming_request::IncomingRequest, record::RequestRecord,
+        conversation::NextAction, incoming_request::IncomingRequest, pick, record::RequestRecord,
         refusal::RequestRefusal, thread_context::ThreadContext, wait_refusal::WaitRefusal,
     },
     metrics::CountedWait,
@@ -34,14 +34,25 @@ impl Exchange {
         context: &mut ThreadContext,
         now: Instant,
     ) -> Flow {
-        let (Some(queue), Some(request)) = (&context.service.queue, &self.request) else {
+        let ThreadContext { service, prompt, .. } = context;
+        let (Some(queue), Some(request), Some(conversation)) =
+            (&service.queue, &self.request, &self.conversation)
+        else {
             return Flow::Open;
+        };
+        let reading = if queue.settings().band(self.record.priority).ordering
+            == Ordering::ShortestPrompt
+        {
+            pick::least_reading(request, conversation.held(), &self.record, service, prompt, now)
+        } else {
+            Duration::ZERO
         };
         let waiting = WaitingRequest {
             priority: self.record.priority,
             tenant: self.record.fairness_id().into(),
             bytes: self.record.request_bytes,
             arrived_at: now,
+            reading,
             wanted_at: request.wanted_within().map(|within| self.record.started_at + within),
             wait_max: request.wait_max(),
         };
@@ -169,7 +180,7 @@ pub(super) fn may_go(
     let pool = PickContext::new(&view, times, &request.headers);
     let has_room = queue.has_room(record.priority, &pool, all.usual());
     if has_room {
-        record.queued = Some(std::time::Duration::ZERO);
+        record.queued = Some(Duration::ZERO);
         immediate.count(record.priority, queue.metrics());
     }
     has_room

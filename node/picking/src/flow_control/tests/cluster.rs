@@ -133,6 +133,7 @@ impl World {
                     tenant: flow.tenant.into(),
                     bytes: 1000,
                     arrived_at: now,
+                    reading: Duration::ZERO,
                     wanted_at: None,
                     wait_max: None,
                 };

@@ -8,8 +8,8 @@ use std::{
 use convoy_system::clock;
 
 use super::super::{
-    BandSettings, CountedRequest, DemandKey, Fairness, FlowQueue, FlowSettings, QueueTicket,
-    TenantDemand, TurnPriority, WaitingRequest,
+    BandSettings, CountedRequest, DemandKey, Fairness, FlowQueue, FlowSettings, Ordering,
+    QueueTicket, TenantDemand, TurnPriority, WaitingRequest,
 };
 use crate::admission::PoolRoom;
 
@@ -24,8 +24,9 @@ fn key(tenant: &str) -> DemandKey {
 
 fn push(queue: &mut FlowQueue, tenant: &str, arrived_at: Instant) -> QueueTicket {
     let (priority, tenant) = (0, Arc::from(tenant));
-    let (wanted_at, wait_max) = (None, None);
-    let request = WaitingRequest { priority, tenant, bytes: 400, arrived_at, wanted_at, wait_max };
+    let (reading, wanted_at, wait_max) = (Duration::ZERO, None, None);
+    let request =
+        WaitingRequest { priority, tenant, bytes: 400, arrived_at, reading, wanted_at, wait_max };
     queue.push(&request).unwrap()
 }
 
@@ -112,4 +113,32 @@ fn requests_that_did_not_wait_count_as_well() {
         let expected = if is_by_turns { [known, new] } else { [new, known] };
         assert_eq!([next(&mut queue, start), next(&mut queue, start)], expected);
     }
+}
+
+#[test]
+fn short_prompts_go_first_on_any_replica_until_a_long_one_has_waited_ten_times_its_length() {
+    let start = clock::now();
+    let default_band =
+        BandSettings { ordering: Ordering::ShortestPrompt, ..BandSettings::default() };
+    let settings = FlowSettings { default_band, ..FlowSettings::default() };
+    let [mut here, mut there] = [(); 2].map(|()| FlowQueue::new(settings.clone(), start));
+    let request = |after_ms, reading_ms| WaitingRequest {
+        priority: 0,
+        tenant: Arc::from("a"),
+        bytes: 400,
+        arrived_at: start + Duration::from_millis(after_ms),
+        reading: Duration::from_millis(reading_ms),
+        wanted_at: None,
+        wait_max: None,
+    };
+    let [long, short, late] = [request(0, 1000), request(9000, 10), request(10_000, 10)]
+        .map(|one| here.push(&one).unwrap());
+    let now = start + Duration::from_secs(10);
+    there.push(&request(9000, 5)).unwrap();
+    for (key, [demand, _]) in there.demands(now) {
+        here.hear(1, &key, &demand, now);
+    }
+    assert_eq!(here.release(PoolRoom { requests_max: 1.0, requests: 0.0 }, now), []);
+    here.forget(1);
+    assert_eq!([(); 3].map(|()| next(&mut here, now)), [short, long, late]);
 }

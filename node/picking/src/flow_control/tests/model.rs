@@ -179,6 +179,7 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
                     tenant: tenant.to_string().into(),
                     bytes,
                     arrived_at: now,
+                    reading: Duration::ZERO,
                     wanted_at: wanted_after.map(|after| now + Duration::from_millis(after)),
                     wait_max: None,
                 };

@@ -1,0 +1,49 @@
+//! `reading-detector`: the pool is saturated while every endpoint has prompts to read. Requests then wait in the picker,
+//! where their order can still change, and not in the engines.
+
+use std::{sync::Arc, time::Duration};
+
+use convoy_notation::document::{Fault, Mapping};
+use convoy_picking::{
+    admission::{PoolRoom, SaturationDetector},
+    registry::{Plugin, PluginRole},
+    scheduling::{Candidate, PickContext},
+};
+
+pub(crate) const TYPE: &str = "reading-detector";
+
+/// Enough for the next prompt to arrive before an engine runs out of work.
+const BACKLOG_MAX: Duration = Duration::from_millis(50);
+
+pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
+    let backlog_max = parameters.duration("maxBacklog")?.unwrap_or(BACKLOG_MAX);
+    Ok(PluginRole::SaturationDetector(Arc::new(ReadingDetector { backlog_max })).into())
+}
+
+#[derive(Debug)]
+struct ReadingDetector {
+    /// An endpoint that has no more left to read takes another request.
+    backlog_max: Duration,
+}
+
+impl SaturationDetector for ReadingDetector {
+    fn saturation(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> f64 {
+        self.room(context, candidates).saturation()
+    }
+
+    /// Each endpoint has room for one request or for none: how much that one brings is known once it is picked for.
+    fn room(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> PoolRoom {
+        let mut room = PoolRoom::default();
+        for member in candidates.iter().filter_map(|&candidate| context.member(candidate)) {
+            let backlog_s =
+                member.endpoint.in_flight.reading().seconds_left(&context.speeds, context.now);
+            room.requests_max += 1.0;
+            room.requests += f64::from(self.backlog_max.as_secs_f64() < backlog_s);
+        }
+        room
+    }
+
+    fn sees_all_requests(&self) -> bool {
+        false
+    }
+}
