@@ -126,6 +126,7 @@ fn context(config: &ConfigSource, endpoints: u16, recent_picks: RecentPicks) -> 
         picks,
         policies: PublishedPolicies::default(),
         queue: None,
+        tenants: None,
         models: None,
         recent_picks,
         traces: None,

@@ -14,6 +14,8 @@ pub mod bounds;
 
 pub mod extproc;
 
+pub mod tenants;
+
 pub mod queue;
 
 pub mod prefix;

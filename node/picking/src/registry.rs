@@ -14,7 +14,7 @@ use crate::{
     scheduling::{Decider, Filter, Named, Picker, Scorer},
     settings::{
         HandlerSettings, MetricsExtractor, MetricsSource, Parser, PrefixProducer, SessionPlace,
-        SessionSettings, TopologyLabels, UsageReport,
+        SessionSettings, TenantSettings, TopologyLabels, UsageReport,
     },
 };
 
@@ -137,6 +137,7 @@ pub enum PluginRole {
     Fairness(Fairness),
     Ordering(Ordering),
     UsageLimit(UsageLimit),
+    TenantLimiter(TenantSettings),
     /// The fairness id of a request that names none is in the first of these headers.
     FairnessHeaders(Vec<String>),
     Topology(TopologyLabels),

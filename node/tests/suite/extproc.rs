@@ -26,6 +26,7 @@ mod memory;
 mod turns;
 
 mod drain;
+mod tenants;
 mod waiting;
 
 mod admin;

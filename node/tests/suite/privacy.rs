@@ -123,6 +123,7 @@ fn world() -> (World, Vec<supervision::ChildSpec>) {
         picks,
         policies: PublishedPolicies::default(),
         queue: None,
+        tenants: None,
         models: None,
         recent_picks: RecentPicks::kept(),
         traces: None,

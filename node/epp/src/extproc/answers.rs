@@ -20,7 +20,7 @@ use super::{
     response_watch::ResponseWatch,
     thread_context::ThreadContext,
 };
-use crate::traces::TraceParent;
+use crate::{tenants::TenantCharge, traces::TraceParent};
 
 /// What answers are written from.
 #[derive(Clone, Copy)]
@@ -28,6 +28,7 @@ pub(super) struct AnswerSources<'e> {
     pub(super) record: &'e RequestRecord,
     pub(super) request: Option<&'e IncomingRequest>,
     pub(super) watch: Option<&'e ResponseWatch>,
+    pub(super) charge: Option<&'e TenantCharge>,
 }
 
 /// Writes `answer` to the context's outbox.
@@ -64,9 +65,10 @@ pub(super) fn write(answer: EnvoyAnswer, from: AnswerSources<'_>, context: &mut 
         EnvoyAnswer::Headers(ExchangeHalf::Response) => {
             if let Some(watch) = from.watch {
                 let report_served = context.service.behaviour.report_served;
-                let endpoints = watch.endpoint_headers(&context.service.config);
+                let mut told = watch.endpoint_headers(&context.service.config);
+                told.extend(from.charge.iter().flat_map(|charge| charge.balance.headers()));
                 outbox.push(BodyChunks::new(), |out| {
-                    let added = (report_served, &endpoints[..]);
+                    let added = (report_served, &told[..]);
                     write_response_headers(watch, from.record, added, out);
                 });
             }
@@ -129,10 +131,11 @@ fn usage_numbers<'r>(
 pub(super) fn write_refusal(refusal: &RequestRefusal, format: ErrorFormat, outbox: &mut Outbox) {
     let headers = [
         ("content-type", format.content_type()),
-        ("retry-after", refusal.retry_after()),
         (names::DROPPED_REASON, refusal.dropped_reason()),
     ];
     let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let advice = refusal.advice();
+    let headers = headers.chain(advice.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     let headers = headers.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
     let body = format.body(refusal.status(), &refusal.to_string());
     outbox.push(BodyChunks::new(), |out| {
@@ -218,12 +221,12 @@ fn routing_headers(request: &IncomingRequest, picked: &PickedEndpoint) -> Vec<&'
     came.filter(|name| picked.stage_headers().all(|(set, _)| set != name.as_bytes())).collect()
 }
 
-/// Writes the answer to a response's headers, which are set again as they came. `endpoints` are headers that say which
-/// endpoints served.
+/// Writes the answer to a response's headers, which are set again as they came. `told` are headers that say which
+/// endpoints served, and what is left of the tenant's limits.
 fn write_response_headers(
     watch: &ResponseWatch,
     record: &RequestRecord,
-    (report_served, endpoints): (bool, &[(String, String)]),
+    (report_served, told): (bool, &[(String, String)]),
     out: &mut Vec<u8>,
 ) {
     let mark = (names::WENT_INTO_RESPONSE.as_bytes(), &b"true"[..]);
@@ -237,7 +240,7 @@ fn write_response_headers(
         };
         (names::CONFORMANCE_SERVED.as_bytes(), text.as_bytes())
     });
-    let told = endpoints.iter().map(|(header, value)| (header.as_bytes(), value.as_bytes()));
+    let told = told.iter().map(|(header, value)| (header.as_bytes(), value.as_bytes()));
     let queued = record.queued.map(|queued| queued.as_millis().to_string());
     let queued = queued.as_ref().map(|queued| (names::QUEUED_MS.as_bytes(), queued.as_bytes()));
     let again = set_again(&watch.headers);

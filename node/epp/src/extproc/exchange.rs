@@ -23,7 +23,9 @@ use super::{
     response_watch::ResponseWatch,
     thread_context::ThreadContext,
 };
-use crate::metrics::Bound;
+use crate::{metrics::Bound, tenants::TenantCharge};
+
+mod limits;
 
 mod models;
 
@@ -90,6 +92,8 @@ pub struct Exchange {
     held_bytes: usize,
     /// The request's place in the queue while it waits there.
     queued: Option<OpenWait>,
+    /// What the request counts in its tenant's limits, until its response has ended.
+    tenant_charge: Option<Box<TenantCharge>>,
     caller: CallingGateway,
     /// Whether the gateway has said all that it will, and awaits the answer.
     is_half_closed: bool,
@@ -108,6 +112,7 @@ impl Exchange {
             is_copy: false,
             held_bytes: 0,
             queued: None,
+            tenant_charge: None,
             caller: CallingGateway::default(),
             is_half_closed: false,
             trace: None,
@@ -157,7 +162,12 @@ impl Exchange {
         if let Some(incoming) = &mut self.request {
             incoming.read_subset(&request.metadata)?;
         }
-        self.advance(input, context, now)
+        let flow = self.advance(input, context, now);
+        // Before the client has the end of the response, and sends its next request.
+        if self.record.response.ended_at.is_some() {
+            self.settle_with_tenant(&context.service);
+        }
+        flow
     }
 
     /// True while no endpoint can be picked, because the request is not whole.
@@ -211,6 +221,7 @@ impl Exchange {
             context.service.bounds.stream_closed();
         }
         self.charge(context);
+        self.settle_with_tenant(&context.service);
         // Dropping the watch counts the request as no longer running.
         self.watch = None;
         if let Some(trace) = self.trace {
@@ -282,7 +293,8 @@ impl Exchange {
             };
         }
         let (request, watch) = (self.request.as_deref(), self.watch.as_deref());
-        let sources = AnswerSources { record: &self.record, request, watch };
+        let charge = self.tenant_charge.as_deref();
+        let sources = AnswerSources { record: &self.record, request, watch, charge };
         for answer in answers.drain(..) {
             answers::write(answer, sources, context);
         }
@@ -327,6 +339,8 @@ impl Exchange {
             }
             let policies = context.service.policies.load();
             request.apply_policies(&policies, &context.service.config, &mut context.random, record);
+            self.tenant_charge =
+                limits::admit(request, record, &context.service, now).map_err(NoPick::Refused)?;
             if !waiting::may_go(request, record, context, now) {
                 request.detach_headers();
                 waiting::settle_subset(request, context);

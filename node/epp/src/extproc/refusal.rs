@@ -5,7 +5,7 @@ use std::time::Duration;
 use convoy_formats::BodyRefusal;
 
 use super::wait_refusal::WaitRefusal;
-use crate::metrics::Failure;
+use crate::{metrics::Failure, tenants::TenantRefusal};
 
 /// Why a request was refused. The text is the body that the client reads. Codes and texts are those of
 /// llm-d-router where it has the case.
@@ -24,6 +24,8 @@ pub enum RequestRefusal {
     FilteredOut,
     #[error("inference error: ResourceExhausted - system saturated, sheddable request dropped")]
     Shed,
+    #[error("inference error: ResourceExhausted - {0}")]
+    OverLimit(Box<TenantRefusal>),
     /// The request may only go to an endpoint that holds a part of its prompt, and there is none.
     #[error("inference error: PreconditionFailed - no decode worker has the requested KV cache")]
     NotCached,
@@ -62,7 +64,7 @@ impl RequestRefusal {
             Self::BadBody(_) | Self::NoParser { .. } => 400,
             Self::NotCached => 412,
             Self::BodyTooLarge { .. } => 413,
-            Self::Shed => 429,
+            Self::Shed | Self::OverLimit(_) => 429,
             Self::NoCandidates
             | Self::FilteredOut
             | Self::BodiesTooLarge { .. }
@@ -79,7 +81,7 @@ impl RequestRefusal {
             Self::BadBody(_) | Self::NoParser { .. } => Failure::BadRequest,
             Self::NotCached => Failure::PreconditionFailed,
             Self::BodyTooLarge { .. } => Failure::PayloadTooLarge,
-            Self::Shed => Failure::ResourceExhausted,
+            Self::Shed | Self::OverLimit(_) => Failure::ResourceExhausted,
             Self::NoCandidates
             | Self::FilteredOut
             | Self::BodiesTooLarge { .. }
@@ -90,15 +92,24 @@ impl RequestRefusal {
         }
     }
 
-    /// The value of the header `retry-after`, in seconds, where trying again may help.
-    pub fn retry_after(&self) -> Option<&'static str> {
-        matches!(self.status(), 429 | 503).then_some("1")
+    /// The headers that say when to try again, where that may help, and what is left of a tenant's limits.
+    pub fn advice(&self) -> Vec<(String, String)> {
+        let retry_after = |seconds: u64| ("retry-after".to_owned(), seconds.to_string());
+        if let Self::OverLimit(refusal) = self {
+            return refusal
+                .balance
+                .headers()
+                .chain([retry_after(refusal.retry_after_s())])
+                .collect();
+        }
+        matches!(self.status(), 429 | 503).then(|| retry_after(1)).into_iter().collect()
     }
 
     /// The value of the response header that tells gateways why the request was dropped.
     pub fn dropped_reason(&self) -> Option<&'static str> {
         match self {
             Self::NoCandidates | Self::FilteredOut => Some("rejected-no-endpoints"),
+            Self::OverLimit(_) => Some("rejected-tenant-limit"),
             Self::Wait(refusal) => Some(refusal.dropped_reason()),
             Self::BadBody(_)
             | Self::NoParser { .. }

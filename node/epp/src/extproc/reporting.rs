@@ -128,7 +128,7 @@ impl Reporter {
     pub(super) fn on_refusal(&mut self, record: &RequestRecord) {
         let Some(refusal) = &record.refusal else { return };
         self.recorder(record).failed(refusal.failure(), 1);
-        if let RequestRefusal::Wait(_) = refusal {
+        if let RequestRefusal::Wait(_) | RequestRefusal::OverLimit(_) = refusal {
             self.service.recent_picks.push(record, None, &mut self.recent_picks);
         }
         self.refusals.log(refusal, &record.request_id, &self.service.view, clock::now());

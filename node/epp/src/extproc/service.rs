@@ -12,6 +12,7 @@ use crate::{
     pool::{PublishedPolicies, PublishedSpeeds, PublishedView},
     prefix::Prefixes,
     queue::RequestQueue,
+    tenants::TenantAccounts,
     traces::Traces,
 };
 
@@ -30,6 +31,8 @@ pub struct Service {
     pub behaviour: Behaviour,
     /// Where requests wait while the pool is full; `None` if they do not.
     pub queue: Option<RequestQueue>,
+    /// What tenants have used; `None` if they have no limits.
+    pub tenants: Option<TenantAccounts>,
     /// The pool's models, for clients that ask; `None` if their requests go to model servers.
     pub models: Option<PublishedModels>,
     pub bounds: Bounds,

@@ -28,6 +28,7 @@ use crate::{
     queue::{ReportedQueue, RequestQueue},
     scrape::{ScrapeAttempt, ScrapeDuty, ScrapePace},
     supervision::{Admitted, Intake, IntakeRefused},
+    tenants::{GossipedTenants, UntoldCharges},
 };
 
 /// Between two rounds at most, while there are other replicas: their picks do not know of requests sent in between. When
@@ -87,6 +88,8 @@ pub struct Arguments {
 pub struct State {
     arguments: Arguments,
     mesh: Mesh,
+    /// `None` if tenants have no limits.
+    tenants: Option<GossipedTenants>,
     streams: Vec<OutgoingStream>,
     /// A round is scheduled.
     is_scheduled: bool,
@@ -114,6 +117,7 @@ struct OutgoingStream {
     to: PeerLife,
     frames: mpsc::Sender<Bytes>,
     cursor: Cursor,
+    charges: UntoldCharges,
     sent_at: Instant,
     full_state_at: Instant,
 }
@@ -134,6 +138,7 @@ impl Actor for Gossiper {
             queue.forget_others();
         }
         Ok(State {
+            tenants: arguments.handle.tenants().cloned().map(GossipedTenants::new),
             arguments,
             mesh,
             streams: Vec::new(),
@@ -190,6 +195,7 @@ impl State {
                     to,
                     frames,
                     cursor,
+                    charges: UntoldCharges::default(),
                     sent_at: now,
                     full_state_at: now,
                 });
@@ -231,20 +237,30 @@ impl State {
         }
     }
 
-    /// Passes on what other replicas said of their waiting requests.
+    /// Passes on what other replicas said of their waiting requests and their tenants.
     fn hear_queues(&mut self) {
-        let reports = self.mesh.take_queues();
-        let Some(queue) = self.arguments.handle.queue() else { return };
-        for HeardQueue { from, begins, made_at, rows, tallies } in reports {
-            queue.hear((from, begins), (rows, tallies), made_at);
+        let queue = self.arguments.handle.queue();
+        for HeardQueue { from, begins, made_at, rows, tallies, tenants } in self.mesh.take_queues()
+        {
+            if let Some(queue) = queue {
+                queue.hear((from, begins), (rows, tallies), made_at);
+            }
+            if let Some(known) = &mut self.tenants {
+                known.hear(from, begins, tenants, made_at);
+            }
         }
-        queue.hears(self.mesh.hears());
+        if let Some(queue) = queue {
+            queue.hears(self.mesh.hears());
+        }
     }
 
     fn round(&mut self, now: Instant, sending: Sending) {
         self.round_at = now;
         let queue = self.arguments.handle.queue().map(RequestQueue::reported);
         self.mesh.update(&self.arguments.view.load());
+        if let Some(tenants) = &self.tenants {
+            tenants.collect(self.streams.iter_mut().map(|stream| &mut stream.charges));
+        }
         self.send((now, sending), queue.unwrap_or_default());
         let divide_interval = (self.arguments.pace.interval() / 8).max(ROUND_INTERVAL);
         if divide_interval <= now.saturating_duration_since(self.divided_at) {
@@ -272,6 +288,9 @@ impl State {
         self.tidied_at = now;
         let status = self.mesh.tidy(now);
         self.arguments.view.token_lengths().forget_unless(|start| self.mesh.knows(start));
+        if let Some(tenants) = &mut self.tenants {
+            tenants.forget_unless(|start| self.mesh.knows(start));
+        }
         if let Some(queue) = self.arguments.handle.queue() {
             // Nobody gives way to requests of a replica that does not answer.
             self.mesh.silent(now).for_each(|silent| queue.forget(silent));
@@ -295,7 +314,7 @@ impl State {
             }
             served.push(stream.to.start);
             let has_news = queue.is_some_and(|queue| queue.has_news(stream.cursor.queue));
-            if !has_news && !stream.is_due(&self.mesh, sending, now) {
+            if !has_news && stream.charges.is_empty() && !stream.is_due(&self.mesh, sending, now) {
                 continue;
             }
             let Ok(permit) = stream.frames.try_reserve() else { continue };
@@ -316,8 +335,14 @@ impl State {
                     frame.queue = queue.report(&mut to.queue, reported, now);
                     reported.tallies.write(&mut frame);
                 }
+                if let Some(tenants) = &self.tenants {
+                    frame.tenants = tenants.tell(&mut stream.charges, frame.begins, now);
+                }
                 let frame = Bytes::from(frame.encode_to_vec());
-                encoded.push((stream.cursor, to, frame.clone()));
+                // Charges are differences, of which each replica has its own.
+                if self.tenants.is_none() {
+                    encoded.push((stream.cursor, to, frame.clone()));
+                }
                 (to, frame)
             };
             stream.cursor = to;

@@ -27,6 +27,7 @@ use crate::{
     queue::RequestQueue,
     scrape::ScrapeAttempt,
     supervision::{Admitted, Intake, IntakeRefused},
+    tenants::TenantAccounts,
 };
 
 /// Messages that wait for the gossiper: what seven replicas send in 50 ms.
@@ -74,6 +75,8 @@ pub struct GossipHandle {
     hints_expected: Arc<AtomicBool>,
     /// Empty if requests do not wait.
     queue: Arc<OnceLock<RequestQueue>>,
+    /// Empty if tenants have no limits.
+    tenants: Arc<OnceLock<TenantAccounts>>,
 }
 
 impl GossipHandle {
@@ -88,6 +91,7 @@ impl GossipHandle {
             status: Arc::default(),
             hints_expected: Arc::default(),
             queue: Arc::default(),
+            tenants: Arc::default(),
         }
     }
 
@@ -107,6 +111,15 @@ impl GossipHandle {
 
     pub(super) fn queue(&self) -> Option<&RequestQueue> {
         self.queue.get()
+    }
+
+    /// Makes `tenants` one with the accounts of the other replicas. Call it once, before the gossiper starts.
+    pub fn share_tenants(&self, tenants: TenantAccounts) {
+        drop(self.tenants.set(tenants));
+    }
+
+    pub(super) fn tenants(&self) -> Option<&TenantAccounts> {
+        self.tenants.get()
     }
 
     /// This replica, as others know it.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use convoy_picking::endpoints::View;
-use convoy_proto::replica::{Gossip, ModelText, QueuedTenant};
+use convoy_proto::replica::{Gossip, ModelText, QueuedTenant, TenantUse};
 use prost::Message as _;
 
 use super::{
@@ -66,7 +66,7 @@ pub struct Mesh {
     text: Vec<(u64, Vec<ModelText>)>,
 }
 
-/// What a replica said of its waiting requests.
+/// What a replica said of its waiting requests, and of what tenants use.
 #[derive(Debug)]
 pub(super) struct HeardQueue {
     /// The replica's start.
@@ -76,6 +76,7 @@ pub(super) struct HeardQueue {
     pub(super) made_at: Instant,
     pub(super) rows: Vec<QueuedTenant>,
     pub(super) tallies: QueueTallies,
+    pub(super) tenants: Vec<TenantUse>,
 }
 
 impl Mesh {
@@ -180,12 +181,13 @@ impl Mesh {
         let late = frame.sent_ms.map(|sent_ms| self.delays.late((from.start, sent_ms), now));
         let made_at = now.checked_sub(late.unwrap_or_default()).unwrap_or(now);
         let rows = std::mem::take(&mut frame.queue);
+        let tenants = std::mem::take(&mut frame.tenants);
         // Unchanged ones as well: what a silent replica said was forgotten.
         let tallies = QueueTallies::read(&frame);
         if begins {
             self.text.push((from.start, std::mem::take(&mut frame.text)));
         }
-        self.queues.push(HeardQueue { from: from.start, begins, made_at, rows, tallies });
+        self.queues.push(HeardQueue { from: from.start, begins, made_at, rows, tallies, tenants });
         let loads = sender.apply(frame, &mut self.endpoints, counting, (made_at, now))?;
         if complete && let Some(mut other) = self.joining.remove(&from.start) {
             let before = self.others.remove(&from.start);

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use convoy_picking::config::{Checked, Discovery, PrefixIndex};
 use convoy_prefix_index::HOLDING_BYTES;
+use convoy_system::clock;
 use prometheus_client::registry::Registry;
 
 use super::{
@@ -26,6 +27,7 @@ use crate::{
     queue::{self, QueueArguments, RequestQueue},
     scrape::{PageLimits, PageSource, ScrapeConnections},
     supervision::{ActorMetrics, ChildSpec, Policy},
+    tenants::TenantAccounts,
     traces::Traces,
 };
 
@@ -88,6 +90,12 @@ impl ReplicaCore {
         children.push(pool::speed_keeper(view.clone(), speeds.clone()));
         let shared = (&view, &log, &gossip);
         let queue = queue((settings, checked), shared, registry, &mut children);
+        let tenants =
+            checked.tenants.clone().map(|limits| TenantAccounts::new(limits, clock::now()));
+        if let Some(tenants) = &tenants {
+            tenants.register(registry);
+            gossip.share_tenants(tenants.clone());
+        }
         let service = Arc::new(Service {
             view,
             speeds,
@@ -96,6 +104,7 @@ impl ReplicaCore {
             config: checked.clone(),
             policies: PublishedPolicies::default(),
             queue,
+            tenants,
             models: checked.models.as_ref().map(|_| PublishedModels::default()),
             bounds,
             streams,
@@ -245,9 +254,7 @@ const MODELS_BYTES_MAX: usize = 1 << 20;
 fn behaviour(settings: &Settings, checked: &Checked) -> Behaviour {
     Behaviour {
         load_age_max: settings.scraping.load_age_max,
-        // Flow control counts the requests that run, and learns from responses that they have ended. Reports of usage
-        // are wanted for all.
-        observation: if checked.flow_control.is_some() || !checked.usage_reports.is_empty() {
+        observation: if checked.needs_all_responses() {
             ResponseObservation::Full
         } else {
             settings.response_observation

@@ -54,9 +54,8 @@ impl Settings {
             binding.token_header().is_some()
                 || binding.places.contains(&SessionPlace::PreviousResponse)
         };
-        let sees_all = self.response_observation == ResponseObservation::Full
-            || checked.flow_control.is_some()
-            || !checked.usage_reports.is_empty();
+        let sees_all =
+            self.response_observation == ResponseObservation::Full || checked.needs_all_responses();
         if !sees_all && checked.sessions.iter().any(needs_responses) {
             all.push(
                 "--response-observation has to be full for session affinity: sessions are bound with responses"

@@ -21,7 +21,8 @@ use crate::{
     role_of,
     scheduling::{Handler, Scheduler},
     settings::{
-        KUBERNETES_TOPOLOGY, MetricsSource, Parser, SessionBinding, TopologyLabels, UsageReport,
+        KUBERNETES_TOPOLOGY, MetricsSource, Parser, SessionBinding, TenantSettings, TopologyLabels,
+        UsageReport,
     },
 };
 
@@ -42,6 +43,8 @@ pub struct Checked {
     pub admission: AdmissionRules,
     /// How requests wait when the pool is saturated; `None` if they do not.
     pub flow_control: Option<FlowSettings>,
+    /// What tenants may use; `None` if they have no limits.
+    pub tenants: Option<TenantSettings>,
     /// Metrics appear under their older names, too.
     pub older_metrics: bool,
     /// The sessions that plugins keep together.
@@ -62,6 +65,14 @@ pub struct Checked {
     pub under_way_readers: Vec<String>,
     /// Notices for the operator, to log once at the start.
     pub notices: Vec<String>,
+}
+
+impl Checked {
+    /// Whether every response has to pass the picker, whatever the command line says: its end makes room for others, or its
+    /// usage counts.
+    pub fn needs_all_responses(&self) -> bool {
+        self.flow_control.is_some() || self.tenants.is_some() || !self.usage_reports.is_empty()
+    }
 }
 
 /// The feature gates of all releases.
@@ -121,6 +132,7 @@ pub(super) fn check(
         parsers: parsers(written, &declared, plugins)?,
         admission: admission::check(saturation, has_stages, &declared),
         flow_control: queues.then_some(flow_control.settings),
+        tenants: tenants(&declared)?,
         older_metrics: overrides.older_metrics.unwrap_or(gates.older_metrics),
         sessions,
         label_headers: roles().flat_map(label_headers).cloned().collect(),
@@ -132,6 +144,17 @@ pub(super) fn check(
         report_served_endpoint: roles().any(|role| matches!(role, PluginRole::ServedVerifier)),
         notices,
     })
+}
+
+fn tenants(declared: &DeclaredPlugins<'_>) -> Result<Option<TenantSettings>, InvalidConfig> {
+    let mut limiters =
+        declared.iter().filter_map(|one| Some((role_of!(one.plugin, TenantLimiter)?, &one.at)));
+    let Some((settings, first)) = limiters.next() else { return Ok(None) };
+    if let Some((_, second)) = limiters.next() {
+        let problem = ConfigProblem::Second { what: "tenant-limiter", first: first.clone() };
+        return Err(InvalidConfig { path: second.clone(), problem });
+    }
+    Ok(Some(settings.clone()))
 }
 
 fn label_headers(role: &PluginRole) -> &[(String, String)] {

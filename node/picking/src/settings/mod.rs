@@ -6,6 +6,7 @@ mod metric_spec;
 mod metrics_source;
 mod prefix;
 mod session;
+mod tenants;
 mod topology;
 mod usage_report;
 
@@ -18,6 +19,7 @@ pub use prefix::{
     TOKEN_BYTES, TextSizes,
 };
 pub use session::{SessionBinding, SessionNaming, SessionPlace, SessionSettings, SessionSource};
+pub use tenants::{MeterLimits, TenantLimits, TenantSettings};
 pub use topology::{KUBERNETES_TOPOLOGY, TopologyLabels};
 pub use usage_report::{
     Arithmetic, UsageAmount, UsageComparison, UsageCondition, UsageField, UsageReport,

@@ -9,6 +9,7 @@ pub(super) const PLUGINS: &[PluginType] = &[
     (max_saturation_detector::TYPE, Build::Read(max_saturation_detector::build)),
     (probabilistic_admitter::TYPE, Build::Read(probabilistic_admitter::build)),
     (latency_slo_admitter::TYPE, Build::Ignoring(latency_slo_admitter::build)),
+    (tenant_limiter::TYPE, Build::Read(tenant_limiter::build)),
 ];
 
 pub(super) mod utilization_detector;
@@ -22,3 +23,5 @@ mod max_saturation_detector;
 mod probabilistic_admitter;
 
 mod latency_slo_admitter;
+
+mod tenant_limiter;

@@ -133,3 +133,16 @@ fn a_pool_has_room_for_one_request_at_each_endpoint_that_has_nearly_read_all() {
     let room = detector.room(&world.context(), &world.candidates());
     assert!(room.has_more(1.0, 1.0) && !room.has_more(2.0, 1.0), "{room:?}");
 }
+
+#[test]
+fn a_listed_tenant_has_the_default_of_each_limit_that_it_does_not_name() {
+    let parameters = "{default: {requestsPerMinute: 6}, tenants: {a: {tokensPerMinute: 2k}, b: {requestsPerMinute: 0}}}";
+    let settings = role!("tenant-limiter", parameters, TenantLimiter);
+    let per_minute = |tenant| {
+        let limits = settings.of(tenant)?;
+        Some([limits.requests, limits.tokens].map(|meter| meter.per_minute.map(u64::from)))
+    };
+    assert_eq!(per_minute("a"), Some([Some(6), Some(2000)]));
+    assert_eq!(per_minute("b"), None);
+    assert_eq!(per_minute("c"), Some([Some(6), None]));
+}

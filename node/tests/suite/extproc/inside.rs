@@ -83,6 +83,7 @@ pub(super) fn thread_context() -> ThreadContext {
         picks,
         policies: PublishedPolicies::default(),
         queue: None,
+        tenants: None,
         models: None,
         recent_picks: RecentPicks::kept(),
         traces: None,

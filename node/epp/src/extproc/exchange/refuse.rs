@@ -65,7 +65,7 @@ impl Exchange {
         self.account(context);
         context.outbox.clear();
         answers::write_refusal(&refusal, format, &mut context.outbox);
-        if let RequestRefusal::Wait(_) = &refusal {
+        if let RequestRefusal::Wait(_) | RequestRefusal::OverLimit(_) = &refusal {
             // Others are what a pick came to, or came before one was due.
             let pick = self.record.pick.take();
             let mut pick = pick.unwrap_or_else(|| self.record.new_pick(clock::now()));

@@ -99,6 +99,7 @@ impl Picker {
             picks,
             policies: PublishedPolicies::default(),
             queue: None,
+            tenants: None,
             models: None,
             recent_picks: RecentPicks::default(),
             traces: None,

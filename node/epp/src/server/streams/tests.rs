@@ -298,6 +298,7 @@ pub(in crate::server) fn service(configuration: &ConfigSource) -> Service {
         picks: PickMetrics::register(&mut registry),
         policies: PublishedPolicies::default(),
         queue: None,
+        tenants: None,
         models: None,
         recent_picks: RecentPicks::default(),
         traces: None,

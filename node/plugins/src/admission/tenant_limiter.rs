@@ -1,0 +1,38 @@
+//! `tenant-limiter`: how many requests and tokens each tenant may use in a minute, and at once.
+
+use std::num::NonZeroU64;
+
+use convoy_notation::document::{Fault, Mapping};
+use convoy_picking::{
+    registry::{Plugin, PluginRole},
+    settings::{MeterLimits, TenantLimits, TenantSettings},
+};
+
+pub(crate) const TYPE: &str = "tenant-limiter";
+
+pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
+    let default = limits(parameters.mapping("default")?, TenantLimits::default())?;
+    let mut settings = TenantSettings { default, ..TenantSettings::default() };
+    for (tenant, written) in parameters.mapping("tenants")?.into_entries() {
+        settings.listed.insert(tenant.to_owned(), limits(written.mapping()?, default)?);
+    }
+    if settings == TenantSettings::default() {
+        let notice = "limits nobody; give it parameters, such as default: {requestsPerMinute: 600}";
+        return Ok(Plugin { notices: vec![notice.to_owned()], ..Plugin::default() });
+    }
+    Ok(PluginRole::TenantLimiter(settings).into())
+}
+
+/// The limits in `keys`, and those of `default` for keys that are missing. 0 is no limit, as in `flowControl`.
+fn limits(mut keys: Mapping<'_>, default: TenantLimits) -> Result<TenantLimits, Fault> {
+    let mut meter = |per_minute, at_once, default: MeterLimits| {
+        Ok::<_, Fault>(MeterLimits {
+            per_minute: keys.quantity(per_minute)?.map_or(default.per_minute, NonZeroU64::new),
+            at_once: keys.quantity(at_once)?.map_or(default.at_once, NonZeroU64::new),
+        })
+    };
+    let requests = meter("requestsPerMinute", "concurrentRequests", default.requests)?;
+    let tokens = meter("tokensPerMinute", "concurrentTokens", default.tokens)?;
+    keys.finish()?;
+    Ok(TenantLimits { requests, tokens })
+}
