@@ -36,7 +36,7 @@ impl Exchange {
     ) -> Flow {
         let ThreadContext { service, prompt, .. } = context;
         let (Some(queue), Some(request), Some(conversation)) =
-            (&service.queue, &self.request, &self.conversation)
+            (&service.queue, &self.request, &mut self.conversation)
         else {
             return Flow::Open;
         };
