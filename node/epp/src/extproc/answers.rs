@@ -129,13 +129,11 @@ fn usage_numbers<'r>(
 
 /// Writes the one answer to a request that is refused, as its client reads errors.
 pub(super) fn write_refusal(refusal: &RequestRefusal, format: ErrorFormat, outbox: &mut Outbox) {
-    let headers = [
-        ("content-type", format.content_type()),
-        (names::DROPPED_REASON, refusal.dropped_reason()),
-    ];
-    let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let content_type = format.content_type().map(|value| ("content-type", value));
     let advice = refusal.advice();
-    let headers = headers.chain(advice.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    let advice = advice.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let reason = refusal.dropped_reason().map(|value| (names::DROPPED_REASON, value));
+    let headers = content_type.into_iter().chain(advice).chain(reason);
     let headers = headers.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
     let body = format.body(refusal.status(), &refusal.to_string());
     outbox.push(BodyChunks::new(), |out| {

@@ -70,7 +70,9 @@ async fn a_request_on_one_replica_counts_on_another_until_that_replica_is_killed
     let (to_one, to_other) = (one.gateway().await, other.gateway().await);
     let other_answers = async |expected: &str| {
         let answered = eventually(expected, TEST_TIMEOUT, async || {
-            let (answers, _) = ask(&to_other, "a").rest().await;
+            let mut stream = ask(&to_other, "a");
+            stream.half_close();
+            let (answers, _) = stream.rest().await;
             format!("{answers:?}").contains(expected).then_some(())
         });
         answered.await.unwrap();
