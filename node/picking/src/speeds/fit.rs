@@ -35,10 +35,13 @@ impl LeastSquares {
         Self { assumed, products: [[0.0; PARTS]; PARTS], times: [0.0; PARTS] }
     }
 
-    /// Learns that `parts` took so many seconds. The longer it took, the more it may be wrong by. Of less than full
-    /// `certainty` it counts as a part of an observation.
+    /// Learns that `parts` took so many seconds. Of less than full `certainty` it counts as a part of an observation.
+    ///
+    /// The longer it took or should have taken, the more it may be wrong by: a long prompt that was cached unexpectedly
+    /// must not outweigh hundreds of others.
     pub(super) fn observe(&mut self, parts: Parts, seconds: f64, certainty: f64) {
-        let weight = certainty / seconds.max(CERTAIN_S);
+        let expected: f64 = self.solve().iter().zip(parts).map(|(takes, part)| takes * part).sum();
+        let weight = certainty / seconds.max(expected).max(CERTAIN_S);
         for ((row, time), part) in self.products.iter_mut().zip(&mut self.times).zip(parts) {
             *time = *time * KEPT + weight * part * seconds;
             for (product, other) in row.iter_mut().zip(parts) {
@@ -134,6 +137,17 @@ mod tests {
         for (solved, truth) in fit.solve().into_iter().zip(truth).skip(1) {
             assert!((solved / truth - 1.0).abs() < 0.15, "{solved} for {truth}");
         }
+    }
+
+    #[test]
+    fn one_long_prompt_that_was_cached_after_all_changes_little() {
+        let mut fit = LeastSquares::new(ASSUMED);
+        for tokens in (1..=200).map(|step| f64::from(step) * 200.0) {
+            fit.observe([1.0, tokens, 0.0, 0.0], 0.01 + tokens * 0.000_025, 1.0);
+        }
+        fit.observe([1.0, 100_000.0, 0.0, 0.0], 0.02, 1.0);
+        let token_s = fit.solve()[1];
+        assert!((token_s / 0.000_025 - 1.0).abs() < 0.05, "{token_s}");
     }
 
     #[test]
