@@ -129,8 +129,16 @@ impl PromptWatch {
 
 impl Drop for PromptWatch {
     fn drop(&mut self) {
-        if self.phase == PromptPhase::Unread {
-            self.abandon();
+        match self.phase {
+            PromptPhase::Unread => self.abandon(),
+            PromptPhase::Unseen => {
+                // It may have been refused, or read sooner than expected.
+                let (PromptReading { waits_s, takes_s, .. }, now) = (self.reading, clock::now());
+                let elapsed_s = now.saturating_duration_since(self.sent_at).as_secs_f64();
+                let left_s = (waits_s + takes_s - elapsed_s).min(takes_s);
+                self.reader.in_flight.reading().ended_unseen(left_s, now);
+            }
+            PromptPhase::Answered(_) => {}
         }
         self.answering.in_flight.reading().release(self.held_tokens);
     }

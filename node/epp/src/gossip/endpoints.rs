@@ -290,7 +290,7 @@ impl GossipedEndpoint {
         let now = listed.endpoint.in_flight.own();
         let under_way = listed.endpoint.in_flight.own_under_way();
         let reading = listed.endpoint.in_flight.reading().report();
-        if self.reading.sent != reading.sent || self.reading.unseen_us != reading.unseen_us {
+        if self.reading.sent != reading.sent || self.reading.unseen_us < reading.unseen_us {
             self.changed.sent = update;
         }
         if (self.under_way, self.reading) != (under_way, reading) {

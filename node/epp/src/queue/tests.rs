@@ -46,6 +46,7 @@ impl Replica {
         let text = ConfigSource::Text(CONFIGURATION.to_owned());
         let checked = load(&text, &Overrides::default(), &PLUGINS).unwrap();
         let queue = RequestQueue::new(QueueArguments {
+            speeds: crate::pool::PublishedSpeeds::default(),
             settings: checked.flow_control.unwrap(),
             detector: checked.admission.detector,
             view: view.clone(),

@@ -88,8 +88,8 @@ impl ReplicaCore {
         let SharedState { log, gossip, prefixes, mut children } = shared;
         let speeds = PublishedSpeeds::default();
         children.push(pool::speed_keeper(view.clone(), speeds.clone()));
-        let shared = (&view, &log, &gossip);
-        let queue = queue((settings, checked), shared, registry, &mut children);
+        let queue =
+            queue(settings, checked, &view, &speeds, &log, &gossip, registry, &mut children);
         let tenants =
             checked.tenants.clone().map(|limits| TenantAccounts::new(limits, clock::now()));
         if let Some(tenants) = &tenants {
@@ -204,8 +204,12 @@ fn share(
 
 /// The queue of requests that wait while the pool is full, if the configuration wants one.
 fn queue(
-    (settings, checked): (&Settings, &Checked),
-    (view, log, gossip): (&PublishedView, &ReplicatedLog, &GossipHandle),
+    settings: &Settings,
+    checked: &Checked,
+    view: &PublishedView,
+    speeds: &PublishedSpeeds,
+    log: &ReplicatedLog,
+    gossip: &GossipHandle,
     registry: &mut Registry,
     children: &mut Vec<ChildSpec>,
 ) -> Option<RequestQueue> {
@@ -215,6 +219,7 @@ fn queue(
         settings: flow_control,
         detector: checked.admission.detector.clone(),
         view: view.clone(),
+        speeds: speeds.clone(),
         load_age_max: settings.scraping.load_age_max,
         metrics: QueueMetrics::register(pool, registry),
         start: gossip.origin().start,

@@ -22,7 +22,7 @@ pub struct ReadingReport {
     pub unread: PromptWork,
     /// All whose first token is seen when it comes. This and what follows grows for as long as the engine lives.
     pub sent: PromptWork,
-    /// The estimated time to read all others.
+    /// The estimated time to read all others. It falls when one of them ends sooner.
     pub unseen_us: u64,
     /// From the first tokens of answers to their last ones, and the tokens after the first.
     pub answers_us: u64,
@@ -165,9 +165,16 @@ impl EndpointReading {
     /// Counts a prompt that should take `seconds`, and whose first token is not seen.
     pub fn started_unseen(&self, seconds: f64, now: Instant) {
         self.news.requests.fetch_add(1, Relaxed);
-        let more_us = micros(Duration::try_from_secs_f64(seconds).unwrap_or_default());
-        self.own.unseen_us.fetch_add(more_us, Relaxed);
+        let more_us = signed_micros(seconds);
+        self.own.unseen_us.fetch_add(more_us.cast_unsigned(), Relaxed);
         self.add_unseen(more_us, now);
+    }
+
+    /// Records that the request of such a prompt is over, with so many `seconds` of its estimate left.
+    pub fn ended_unseen(&self, seconds: f64, now: Instant) {
+        let less_us = signed_micros(seconds);
+        self.own.unseen_us.fetch_sub(less_us.cast_unsigned(), Relaxed);
+        self.add_unseen(-less_us, now);
     }
 
     /// Records the first token of a prompt that was [started](Self::started).
@@ -238,7 +245,8 @@ impl EndpointReading {
         let all = self.sent.load().minus(self.busy.before.load()).positive();
         let beside = self.unseen_us.load(Relaxed);
         let beside = beside.wrapping_sub(self.busy.unseen_before.load(Relaxed));
-        let beside_s = seconds(beside.saturating_add(self.busy.lead_us.load(Relaxed)));
+        let beside_s =
+            seconds(self.busy.lead_us.load(Relaxed).saturating_add_signed(beside.cast_signed()));
         let all_s = slowness * speeds.reading_seconds(all) + beside_s;
         let elapsed_s = seconds(now_us.saturating_sub(began - 1));
         (all_s - elapsed_s).min(unread_s + beside_s).max(LEFT_MIN * unread_s)
@@ -272,8 +280,8 @@ impl EndpointReading {
                 self.busy.lead_us.fetch_max(1, Relaxed);
             }
         }
-        let unseen_us = grown(before.unseen_us, now.unseen_us);
-        if 0 < unseen_us {
+        let unseen_us = now.unseen_us.wrapping_sub(before.unseen_us).cast_signed();
+        if unseen_us != 0 {
             self.add_unseen(unseen_us, made_at);
         }
         self.news.answers_us.fetch_add(grown(before.answers_us, now.answers_us), Relaxed);
@@ -308,10 +316,10 @@ impl EndpointReading {
         own.plus(self.others_unread.load()).positive()
     }
 
-    fn add_unseen(&self, more_us: u64, now: Instant) {
+    fn add_unseen(&self, more_us: i64, now: Instant) {
         let now_us = self.at(now);
-        self.unseen_us.fetch_add(more_us, Relaxed);
-        let later = |until: u64| Some(until.max(now_us) + more_us);
+        self.unseen_us.fetch_add(more_us.cast_unsigned(), Relaxed);
+        let later = |until: u64| Some(until.max(now_us).saturating_add_signed(more_us));
         // The closure always returns a value.
         let _before = self.unseen_until.fetch_update(Relaxed, Relaxed, later);
     }
@@ -357,6 +365,11 @@ impl EndpointReading {
     fn at(&self, now: Instant) -> u64 {
         micros(now.saturating_duration_since(*self.epoch.get_or_init(|| now)))
     }
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+fn signed_micros(seconds: f64) -> i64 {
+    (seconds.max(0.0) * 1e6) as i64
 }
 
 fn micros(time: Duration) -> u64 {

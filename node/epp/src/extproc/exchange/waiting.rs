@@ -177,7 +177,10 @@ pub(super) fn may_go(
     let view = service.view.load();
     let times = (now, service.behaviour.load_age_max);
     all.find_serving(&view, None, times);
-    let pool = PickContext::new(&view, times, &request.headers);
+    let pool = PickContext {
+        speeds: service.speeds.load(),
+        ..PickContext::new(&view, times, &request.headers)
+    };
     let has_room = queue.has_room(record.priority, &pool, all.usual());
     if has_room {
         record.queued = Some(Duration::ZERO);

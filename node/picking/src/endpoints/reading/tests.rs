@@ -101,3 +101,16 @@ fn requests_that_fail_teach_nothing() {
     engine.read(prompt(1000), after(2.0));
     assert_eq!(engine.take_news().read.took_us, 1_000_000);
 }
+
+#[test]
+fn a_prompt_that_was_refused_leaves_nothing_to_read_on_any_replica() {
+    let [here, there] = [(); 2].map(|()| EndpointReading::default());
+    here.started_unseen(40.0, after(0.0));
+    here.started_unseen(2.0, after(0.0));
+    let told = here.report();
+    there.hear(&ReadingReport::default(), &told, after(0.0));
+    here.ended_unseen(39.0, after(1.0));
+    there.hear(&told, &here.report(), after(1.0));
+    check(&here, 1.0, 2.0);
+    check(&there, 1.0, 2.0);
+}
