@@ -60,7 +60,7 @@ pub(super) struct ResponseWatch {
     wants_stream: bool,
     /// What the client asked for.
     pub(super) api: Api,
-    answer: AnswerReader,
+    pub(super) answer: AnswerReader,
     last_chunk_at: Option<Instant>,
 }
 

@@ -289,7 +289,8 @@ impl State {
         let status = self.mesh.tidy(now);
         self.arguments.view.token_lengths().forget_unless(|start| self.mesh.knows(start));
         if let Some(tenants) = &mut self.tenants {
-            tenants.forget_unless(|start| self.mesh.knows(start));
+            let is_silent = |start| self.mesh.silent(now).any(|silent| silent == start);
+            tenants.forget_unless(|start| self.mesh.knows(start) && !is_silent(start));
         }
         if let Some(queue) = self.arguments.handle.queue() {
             // Nobody gives way to requests of a replica that does not answer.

@@ -8,9 +8,7 @@ use convoy_system::clock;
 use super::Exchange;
 use crate::{
     extproc::{
-        incoming_request::IncomingRequest,
-        record::{self, RequestRecord},
-        refusal::RequestRefusal,
+        incoming_request::IncomingRequest, record::RequestRecord, refusal::RequestRefusal,
         service::Service,
     },
     tenants::TenantCharge,
@@ -27,7 +25,7 @@ pub(super) fn admit(
         return Ok(None);
     };
     let tokens = request.scanned().map_or(0, |scanned| scanned.prompts.tokens());
-    let charge = tenants.admit(record::cut(record.fairness_id()), tokens, now);
+    let charge = tenants.admit(record.fairness_id(), tokens, now);
     Ok(charge.map_err(RequestRefusal::OverLimit)?.map(Box::new))
 }
 
@@ -35,18 +33,21 @@ impl Exchange {
     /// Replaces what the tenant was charged by what the request has used.
     pub(super) fn settle_with_tenant(&mut self, service: &Service) {
         if let Some((charge, tenants)) = self.tenant_charge.take().zip(service.tenants.as_ref()) {
-            let used = used_tokens(&self.record, charge.prompt_tokens);
+            // A client may leave between the usage and the end.
+            let usage =
+                self.watch.as_ref().and_then(|watch| watch.answer.usage()).unwrap_or_default();
+            let used = used_tokens(&self.record, usage, charge.prompt_tokens);
             tenants.settle(*charge, used, clock::now());
         }
     }
 }
 
 /// A response that tells no usage, as when its client has left, has about one token in each chunk.
-fn used_tokens(record: &RequestRecord, estimated_prompt: u32) -> u64 {
+fn used_tokens(record: &RequestRecord, usage: Usage, estimated_prompt: u32) -> u64 {
     if record.pick.is_none() || record.refusal.is_some() || record.response.failure.is_some() {
         return 0;
     }
-    let Usage { prompt_tokens, completion_tokens, .. } = record.response.usage;
+    let Usage { prompt_tokens, completion_tokens, .. } = usage;
     let prompt = prompt_tokens.unwrap_or(estimated_prompt.into());
     prompt.saturating_add(completion_tokens.unwrap_or(record.response.chunks))
 }
