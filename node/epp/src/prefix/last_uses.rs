@@ -63,7 +63,9 @@ impl LastUses {
         let tag = name & !u64::from(u32::MAX);
         let before = entry.swap(tag | u64::from(now_ms), Ordering::Relaxed);
         let is_same = before != 0 && before & !u64::from(u32::MAX) == tag;
-        is_same.then(|| Duration::from_millis(now_ms.wrapping_sub(before as u32).into()))
+        // Another thread's time may be a little ahead.
+        let age_ms = u64::try_from(now_ms.wrapping_sub(before as u32).cast_signed()).unwrap_or(0);
+        is_same.then(|| Duration::from_millis(age_ms))
     }
 }
 
@@ -100,6 +102,7 @@ mod tests {
         assert_eq!(uses.used(one, 0, after(8)), Some(Duration::from_secs(3)));
         assert_eq!(uses.used(other, 0, after(9)), None, "at the same place of the table");
         assert_eq!(uses.used(one, 0, after(9)), None, "forgotten for the other one");
+        assert_eq!(uses.used(one, 1, after(5)), Some(Duration::ZERO), "before the last use");
         let days = 60 * 24 * 60 * 60;
         assert_eq!(uses.used(one, 0, after(9 + days)), Some(Duration::from_millis(889_032_704)));
     }

@@ -79,10 +79,12 @@ impl Differences {
             let reported =
                 sample.and_then(|sample| self.settings.reported_blocks(&sample.load, sizes));
             let assumed = self.settings.assumed_blocks(sizes);
-            if let (Some(reported), Some((_, place))) = (reported, places.get(&address))
-                && place.capacity_blocks != assumed
-            {
-                seen.learned.resume(place.capacity_blocks, reported);
+            if let Some(reported) = reported {
+                let logged = places.get(&address).map(|(_, place)| place.capacity_blocks);
+                seen.learned.resume(
+                    logged.filter(|&blocks| blocks != assumed).unwrap_or(reported),
+                    reported,
+                );
             }
             let reported = reported.map(|blocks| seen.learned.of(blocks));
             self.cached = self.cached.plus(cached.since(seen.cached));

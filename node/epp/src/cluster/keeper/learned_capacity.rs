@@ -33,6 +33,10 @@ const GROW: f64 = 1.2;
 const MULTIPLE_MIN: f64 = 0.05;
 const MULTIPLE_MAX: f64 = 8.0;
 
+/// A smaller multiple is learned anew by each leader. It may come from the length of tokens, which is learned anew after a
+/// restart, and would then count twice.
+const RESUMED_MIN: f64 = 1.5;
+
 /// Between two steps: what was evicted first has to be asked for again.
 const LEARN_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,6 +44,7 @@ const LEARN_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LearnedCapacity {
     multiple: f64,
+    is_resumed: bool,
     /// What had been found when this was learned, there and in the whole pool.
     learned: (CachedTokens, CachedTokens),
     /// `None` before the first observation, which is of any age.
@@ -48,17 +53,17 @@ pub(super) struct LearnedCapacity {
 
 impl Default for LearnedCapacity {
     fn default() -> Self {
-        Self { multiple: 1.0, learned: Default::default(), learned_at: None }
+        Self { multiple: 1.0, is_resumed: false, learned: Default::default(), learned_at: None }
     }
 }
 
 impl LearnedCapacity {
     /// Goes on from what an earlier leader had learned: the log has `held` blocks where `reported` are reported. Does nothing
-    /// after the first observation.
+    /// after the first call.
     pub(super) fn resume(&mut self, held: u32, reported: u32) {
-        if self.learned_at.is_none() {
-            let multiple = f64::from(held) / f64::from(reported.max(1));
-            self.multiple = multiple.clamp(MULTIPLE_MIN, MULTIPLE_MAX);
+        let multiple = f64::from(held) / f64::from(reported.max(1));
+        if !std::mem::replace(&mut self.is_resumed, true) && RESUMED_MIN <= multiple {
+            self.multiple = multiple.min(MULTIPLE_MAX);
         }
     }
 
@@ -190,6 +195,13 @@ mod tests {
         capacity.observe(Default::default(), true, clock::now());
         capacity.resume(1000, 1000);
         assert_eq!(capacity.of(1000), 2500);
+    }
+
+    #[test]
+    fn a_cache_of_short_tokens_does_not_shrink_with_each_restart() {
+        let mut capacity = LearnedCapacity::default();
+        capacity.resume(380, 1000);
+        assert_eq!(capacity.of(380), 380);
     }
 
     #[test]
