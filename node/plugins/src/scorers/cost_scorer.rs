@@ -13,10 +13,6 @@ pub(crate) fn build() -> Plugin {
     [PluginRole::Scorer(Arc::new(CostScorer)), PluginRole::PrefixReader(None)].into()
 }
 
-/// Costs within this fraction of the least are equal: replicas learn of each other's requests some milliseconds late, and would
-/// all choose the one endpoint that was best before.
-const ALIKE: f64 = 0.05;
-
 /// Scores the least cost of all candidates as a share of the candidate's own.
 #[derive(Debug)]
 struct CostScorer;
@@ -35,10 +31,6 @@ impl Scorer for CostScorer {
         for score in scores {
             *score = least / *score;
         }
-    }
-
-    fn noise(&self) -> f64 {
-        ALIKE
     }
 
     fn goes_by_cost(&self) -> bool {

@@ -16,17 +16,20 @@ use convoy_picking::endpoints::CachedTokens;
 /// endpoint itself has found beyond that outweighs the others.
 const OLD_MIN: u64 = 50_000;
 
+/// Shrinking needs more: a few long prompts miss by chance, and what the index forgets does not come back when it grows.
+const OLD_MIN_TO_SHRINK: u64 = 400_000;
+
 /// If old beliefs are true less often than others by this factor, the engine keeps less than was believed.
-const TRUE_MIN: f64 = 0.75;
+const TRUE_MIN: f64 = 0.5;
 
 /// From here on it may keep more.
-const TRUE_GOOD: f64 = 0.95;
+const TRUE_GOOD: f64 = 0.9;
 
 /// If fewer of the others are true, the engine does not say what it finds, or finds next to nothing.
 const YOUNG_TRUE_MIN: f64 = 0.02;
 
 /// How fast the multiple follows.
-const SHRINK: f64 = 0.75;
+const SHRINK: f64 = 0.85;
 const GROW: f64 = 1.2;
 
 /// Beyond these an engine is not believed to keep less or more, whatever it finds.
@@ -87,7 +90,10 @@ impl LearnedCapacity {
         }
         if let Some(truth) = truth_of_old(recent.0, recent.1) {
             if truth < TRUE_MIN {
-                self.multiple = (self.multiple * SHRINK.max(truth)).max(MULTIPLE_MIN);
+                if recent.1.old_believed < OLD_MIN_TO_SHRINK {
+                    return;
+                }
+                self.multiple = (self.multiple * SHRINK).max(MULTIPLE_MIN);
             } else if TRUE_GOOD <= truth && is_full {
                 self.multiple = (self.multiple * GROW).min(MULTIPLE_MAX);
             }
@@ -158,9 +164,9 @@ mod tests {
 
     #[test]
     fn a_cache_that_forgets_old_prompts_is_smaller_than_believed() {
-        check(0, found(0, 100), 1000);
-        check(1, found(0, 100), 750);
-        check(2, found(40, 100), 562);
+        check(3, found(0, 100), 1000);
+        check(4, found(0, 100), 850);
+        check(8, found(40, 100), 722);
         check(100, found(0, 100), 50);
         check(5, found(80, 100), 1000);
     }
@@ -174,7 +180,7 @@ mod tests {
 
     #[test]
     fn an_engine_that_finds_little_of_anything_keeps_its_size() {
-        check(100, found(40, 45), 1000);
+        check(100, found(40, 50), 1000);
         assert!(learned(100, found(10, 10), found(10, 10), false) == 1000);
         check(3, found(0, 0), 1000);
     }
@@ -184,7 +190,7 @@ mod tests {
         let (nothing, ten) = (CachedTokens::default(), found(100, 100));
         let pool = (0..10).fold(nothing, |all, _| all.plus(ten));
         assert_eq!(learned(1, nothing, pool, true), 1200);
-        assert_eq!(learned(1, found(0, 100), pool.plus(found(0, 100)), true), 750);
+        assert_eq!(learned(1, found(0, 100), pool.plus(found(0, 100)), true), 850);
     }
 
     #[test]
