@@ -33,7 +33,7 @@ fn read(mut parser: Parser) -> Result<TrafficArguments, lexopt::Error> {
         speed: 12.0,
         attention: false,
         burst: false,
-        pages_every: None,
+        pages_every: "500ms".to_owned(),
         deadline: None,
         configuration: None,
         seed: 0,
@@ -55,7 +55,7 @@ fn read(mut parser: Parser) -> Result<TrafficArguments, lexopt::Error> {
             Arg::Long("attention") => settings.attention = true,
             Arg::Long("burst") => settings.burst = true,
             Arg::Long("pages-every") => {
-                settings.pages_every = Some(parser.value()?.to_string_lossy().into_owned());
+                settings.pages_every = parser.value()?.to_string_lossy().into_owned();
             }
             Arg::Long("deadline") => settings.deadline = Some(duration(&parser.value()?)?),
             Arg::Long("requests") => requests_max = positive(&mut parser, "--requests")?,

@@ -58,8 +58,8 @@ pub struct TrafficSettings {
     pub attention: bool,
     /// Whether the requests of a minute in the middle come within six seconds. First tokens are those of these requests.
     pub burst: bool,
-    /// Between two reads of a server's metrics page, by the flag's text; `None`: as by default in simulations.
-    pub pages_every: Option<String>,
+    /// Between two reads of a server's metrics page, by the flag's text.
+    pub pages_every: String,
     /// Clients give up that have no token by then.
     pub deadline: Option<Duration>,
     /// An `EndpointPickerConfig`; `None`: the built-in one.
@@ -146,7 +146,7 @@ async fn serve(traffic: &RecordedTraffic, settings: &TrafficSettings) -> io::Res
     let engine = engine_settings(settings.cache_blocks, settings.attention);
     let servers = BusyServers::new(settings.servers, &engine, settings.claimed_blocks);
     let mut flags = super::flags(settings.replicas, &secret, None);
-    flags.extend(settings.pages_every.iter().map(|it| format!("--refresh-metrics-interval={it}")));
+    flags.push(format!("--refresh-metrics-interval={}", settings.pages_every));
     flags.extend(settings.configuration.as_ref().map(|text| format!("--config-text={text}")));
     let around = SimulatedMachines {
         network: SimulatedNetwork::new(settings.seed),
