@@ -35,6 +35,9 @@ const LEAST_KEPT: Duration = Duration::from_hours(1);
 /// Tokens do not take more times longer than in an idle pool, whatever is observed.
 const SLOWDOWN_MAX: f64 = 20.0;
 
+/// The share of their time in which engines read counts up to this: near 1, a small error of it is a large one of the slowdown.
+const READING_SHARE_MAX: f64 = 0.8;
+
 /// An engine's own speed is known after so many seconds of reading.
 const OWN_SECONDS_MIN: f64 = 2.0;
 
@@ -57,6 +60,8 @@ pub struct SpeedLearner {
     engines: BTreeMap<u32, EngineTimes>,
     arrivals: ArrivalCounts,
     answers: AnswerTimes,
+    /// Of their time, how much engines have lately spent reading prompts.
+    reading_share: f64,
     updated_at: Option<Instant>,
 }
 
@@ -99,6 +104,7 @@ impl Default for SpeedLearner {
             engines: BTreeMap::new(),
             arrivals: ArrivalCounts::default(),
             answers: AnswerTimes::default(),
+            reading_share: 0.0,
             updated_at: None,
         }
     }
@@ -138,9 +144,22 @@ impl SpeedLearner {
             ] = self.fit.solve();
             self.compare();
         }
-        self.speeds.slowdown = self.answers.slowdown(&all, elapsed);
+        let estimated = self.estimated_slowdown(view, elapsed, now);
+        self.speeds.slowdown = self.answers.slowdown(&all, elapsed).unwrap_or(estimated);
         self.speeds.arrivals = self.arrivals.per_second(all.requests, now) / count(view.ready());
         self.speeds
+    }
+
+    /// The slowdown where no streamed answer shows it: engines write in the time that reading leaves them.
+    fn estimated_slowdown(&mut self, view: &View, elapsed: Duration, now: Instant) -> f64 {
+        let left = view
+            .members
+            .iter()
+            .map(|member| member.endpoint.in_flight.reading().seconds_left(&self.speeds, now));
+        let reading: f64 = left.map(|left_s| f64::from(0.0 < left_s)).sum();
+        self.reading_share +=
+            (1.0 - kept(elapsed)) * (reading / count(view.ready()) - self.reading_share);
+        1.0 / (1.0 - self.reading_share.min(READING_SHARE_MAX))
     }
 
     /// Learns from what an engine has read.
@@ -209,9 +228,9 @@ impl ArrivalCounts {
 }
 
 impl AnswerTimes {
-    /// How many times longer tokens take than they did at best.
-    fn slowdown(&mut self, news: &ReadingNews, elapsed: Duration) -> f64 {
-        let kept = (-elapsed.as_secs_f64() / ANSWERS_KEPT.as_secs_f64()).exp();
+    /// How many times longer tokens take than they did at best; `None` if too few were seen lately.
+    fn slowdown(&mut self, news: &ReadingNews, elapsed: Duration) -> Option<f64> {
+        let kept = kept(elapsed);
         self.took_s = self.took_s * kept + float(news.answers_us) / 1e6;
         self.tokens = self.tokens * kept + float(news.answers_tokens);
         if let Some(least) = &mut self.least {
@@ -219,11 +238,14 @@ impl AnswerTimes {
         }
         let fastest = news.least_us.map(|least_us| float(least_us) / 1e6);
         self.least = self.least.into_iter().chain(fastest).reduce(f64::min);
-        let Some(least) = self.least.filter(|_| ANSWER_TOKENS_MIN <= self.tokens) else {
-            return 1.0;
-        };
-        (self.took_s / self.tokens / least.max(SHORTEST_S)).clamp(1.0, SLOWDOWN_MAX)
+        let least = self.least.filter(|_| ANSWER_TOKENS_MIN <= self.tokens)?;
+        Some((self.took_s / self.tokens / least.max(SHORTEST_S)).clamp(1.0, SLOWDOWN_MAX))
     }
+}
+
+/// How much still counts of what was seen so long ago.
+fn kept(elapsed: Duration) -> f64 {
+    (-elapsed.as_secs_f64() / ANSWERS_KEPT.as_secs_f64()).exp()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]

@@ -76,3 +76,12 @@ fn answers_that_come_slower_than_at_best_show_a_busy_pool() {
     assert!((slowdown(20, 35) - 3.5).abs() < 0.1);
     assert!((slowdown(40, 5) - 1.0).abs() < 0.1);
 }
+
+#[test]
+fn without_streams_a_pool_that_reads_half_of_its_time_is_half_as_fast() {
+    let (world, mut learner) = (World::of(&[unsampled(), unsampled()]), SpeedLearner::default());
+    world.view.members[0].endpoint.in_flight.reading().started_unseen(60.0, world.now);
+    learner.update(&world.view, world.now);
+    let slowdown = learner.update(&world.view, world.now + Duration::from_secs(30)).slowdown;
+    assert!((slowdown - 2.0).abs() < 0.01, "{slowdown}");
+}
