@@ -11,6 +11,8 @@ static_resources:
           "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
           stat_prefix: gateway
           stream_idle_timeout: 0s
+          # Clients get the id by which `eppctl explain` finds their request.
+          always_set_request_id_in_response: true
           route_config:
             virtual_hosts:
             - name: model
@@ -56,7 +58,30 @@ static_resources:
       cluster_name: convoy
       endpoints:
       - lb_endpoints:
-        - endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 9002}}}
+        # One line for each replica. A name in DNS stands for all of its addresses.
+        - endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 9002}}, health_check_config: {port_value: 9003}}
+    connect_timeout: 1s
+    health_checks:
+    - grpc_health_check: {}
+      transport_socket_match_criteria: {plain: true}
+      interval: 1s
+      # By default Envoy checks once a minute until the first request, and misses a replica that stops meanwhile.
+      no_traffic_interval: 1s
+      timeout: 1s
+      unhealthy_threshold: 2
+      healthy_threshold: 1
+    # Replicas that fail their checks are left out at once, unless all do.
+    common_lb_config: {healthy_panic_threshold: {value: 1}, update_merge_window: 0s}
+    # The defaults allow 1,024 requests and three retries at once.
+    circuit_breakers: &limits
+      thresholds: [{max_connections: 100000, max_pending_requests: 100000, max_requests: 100000, max_retries: 100000}]
+    # The health port has no TLS.
+    transport_socket_matches:
+    - name: plain
+      match: {plain: true}
+      transport_socket:
+        name: envoy.transport_sockets.raw_buffer
+        typed_config: {"@type": type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer}
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
@@ -70,6 +95,8 @@ static_resources:
   - name: model-servers
     type: STATIC
     lb_policy: CLUSTER_PROVIDED
+    connect_timeout: 1s
+    circuit_breakers: *limits
     load_assignment:
       cluster_name: model-servers
       endpoints:

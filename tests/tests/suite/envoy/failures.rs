@@ -195,8 +195,13 @@ async fn envoy_sends_what_a_server_refuses_to_another_one() {
     let epp = Epp::start(&EppLaunch { name, directory, flags: Vec::new() }).await.unwrap();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/envoy/envoy.yaml");
     let mut shipped = std::fs::read_to_string(file).unwrap();
-    let ports =
-        [(8080, gateway), (9002, epp.ports().extproc), (8000, refusing), (8001, server.address())];
+    let ports = [
+        (8080, gateway),
+        (9002, epp.ports().extproc),
+        (9003, epp.ports().health),
+        (8000, refusing),
+        (8001, server.address()),
+    ];
     for (port, address) in ports {
         let (port, other) =
             (format!("port_value: {port}}}"), format!("port_value: {}}}", address.port()));
