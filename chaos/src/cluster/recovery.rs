@@ -165,7 +165,13 @@ mod tests {
         let [text, kind] = ["", "digests-differ"].map(str::to_owned);
         let (effect, next) = (text.clone(), text.clone());
         let mut differs = report("a", 2);
-        differs.problems.push(ProblemStatus { kind, what: text, effect, next });
+        differs.problems.push(ProblemStatus {
+            kind,
+            what: text,
+            effect,
+            next,
+            consequences: Vec::new(),
+        });
         assert!(!agree(&[report("a", 2), differs]));
         let mut lags = report("a", 2);
         lags.cluster.committed = LAG_MAX + 1;

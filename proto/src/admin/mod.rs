@@ -18,4 +18,5 @@ mod status;
 pub use status::{
     ActorStatus, BoundStatus, ClusterStatus, EndpointStatus, IndexStatus, MemberStatus,
     OverlayStatus, ProblemStatus, ReplicaStatus, Role, SetAsideReason, StatusReport,
+    TrafficFigures,
 };

@@ -23,6 +23,12 @@ pub struct StatusReport {
     /// The same problems in the same order, each with what it means and what to do next.
     #[serde(default)]
     pub problems: Vec<ProblemStatus>,
+    /// What this replica cannot see, so that it finds no problem there.
+    #[serde(default)]
+    pub blind_spots: Vec<String>,
+    /// Of all endpoints together.
+    #[serde(default)]
+    pub traffic: TrafficFigures,
     /// What limits this process, and how much of it is used.
     #[serde(default)]
     pub bounds: Vec<BoundStatus>,
@@ -45,7 +51,7 @@ pub struct StatusReport {
 }
 
 /// A replica in its own words.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
     pub replica: String,
     pub version: String,
@@ -60,10 +66,13 @@ pub struct MemberStatus {
     pub memory_bytes: u64,
     /// Its problems, as sentences.
     pub attention: Vec<String>,
+    /// Their kinds, in the same order; empty if the replica is older than this field.
+    #[serde(default)]
+    pub kinds: Vec<String>,
 }
 
 /// A problem that needs attention.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemStatus {
     /// The same word for all problems of this kind, as in the metric `convoy_attention`.
     pub kind: String,
@@ -73,6 +82,9 @@ pub struct ProblemStatus {
     pub effect: String,
     /// The next command to run, or the setting to change.
     pub next: String,
+    /// What else is seen because of it, as sentences.
+    #[serde(default)]
+    pub consequences: Vec<String>,
 }
 
 /// A bound of the process.
@@ -186,6 +198,28 @@ pub struct EndpointStatus {
     /// Requests that failed in a row, 10 at most, on all replicas.
     #[serde(default)]
     pub failures: u8,
+    #[serde(default)]
+    pub traffic: TrafficFigures,
+    /// The kind of the problem by which it stands out from the others.
+    #[serde(default)]
+    pub problem: Option<String>,
+}
+
+/// The requests of all replicas in the last twenty seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TrafficFigures {
+    pub requests: u64,
+    /// Answers with 4xx or 5xx, or with an error in their stream.
+    pub errors: u64,
+    /// Requests that the gateway sent to another endpoint than the picked one.
+    pub bypassed: u64,
+    /// The mean time from a pick to the first byte of the answer's body.
+    pub first_token_ms: Option<u64>,
+    /// The speed of one answer.
+    pub tokens_per_s: Option<f64>,
+    /// The share of prompt tokens that answers say were cached, 0 to 1.
+    pub cached: Option<f64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,38 +1,32 @@
-//! The attention watcher: shows in metrics what needs attention, and logs what nothing else logs.
+//! The attention watcher: judges the last requests, shows in metrics what needs attention, and logs it.
 //!
 //! It is a worker.
-//! Owns: the problems that it saw last.
-//! Receives: its own ticks.
-//! Publishes: one gauge for each kind of problem.
+//! Owns: the sums of the last looks, and the problems that it saw last.
+//! Receives: its own ticks, and the looks of other replicas, which it asks for.
+//! Publishes: its last look, and one gauge for each kind of problem.
 //! Restarts: without state; lasting problems are logged again.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
+use convoy_proto::admin::ProblemStatus;
 use convoy_system::clock;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
-use tokio::time::interval;
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::{
     Sources,
-    attention::{Problem, ProblemKind, kinds},
+    attention::{Problem, entries, kinds},
+    look::{ClusterLook, LOOK_TOPIC, ReplicaLook},
+    traffic::{EndpointTrafficMetrics, LOOK_INTERVAL, TrafficJudge, TrafficSums, TrafficWindow},
 };
 use crate::supervision::{ChildSpec, Policy};
 
-/// Between two looks. A problem that comes and goes in between needs nobody.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Kinds that are logged by nothing but this.
-static UNLOGGED: [&ProblemKind; 5] = [
-    &kinds::BOUND_REACHED,
-    &kinds::REPLICAS_MISSING,
-    &kinds::ADDRESS_SILENT,
-    &kinds::LAST_MAJORITY,
-    &kinds::OBJECTIVE_UNKNOWN,
-];
+/// Looks of a replica that starts, whose problems are over in a moment.
+const STARTING_LOOKS: u64 = 3;
 
 /// One gauge for each kind. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -67,38 +61,72 @@ pub fn watcher(sources: Sources, registry: &mut Registry) -> ChildSpec {
     let sources = Arc::new(sources);
     // The log is one of the sources, and must not keep them.
     let reported = Arc::downgrade(&sources);
-    let report = move || reported.upgrade()?.member_report(clock::now());
+    let report = move |topic: &[u8]| reported.upgrade()?.report_on(topic, clock::now());
     sources.log.report_with(Arc::new(report));
     let metrics = AttentionMetrics::default();
     metrics.register(registry);
+    registry.register_collector(Box::new(EndpointTrafficMetrics(sources.service.view.clone())));
     let watch = move || watch(Arc::clone(&sources), metrics.clone());
     ChildSpec::worker("attention-watcher", Policy::ONE_OF_MANY, watch)
 }
 
 async fn watch(sources: Arc<Sources>, metrics: AttentionMetrics) {
     let (mut looks, mut logged) = (interval(LOOK_INTERVAL), BTreeSet::new());
-    // A replica that starts has problems that are over in a moment.
-    looks.tick().await;
-    loop {
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut judge = TrafficJudge::default();
+    for number in 0..u64::MAX {
         looks.tick().await;
-        let (looked, inquiry) =
-            (Arc::clone(&sources), sources.inquire_siblings(clock::now()).await);
-        let found = tokio::task::spawn_blocking(move || looked.problems(&inquiry, clock::now()));
-        let Ok(problems) = found.await else { continue };
-        metrics.show(&problems);
-        logged = log(&problems, &logged);
+        let (looked, others) = (Arc::clone(&sources), sources.ask_others(LOOK_TOPIC).await);
+        let inquiry = if number < STARTING_LOOKS {
+            None
+        } else {
+            Some(sources.inquire_siblings(clock::now()).await)
+        };
+        let found = tokio::task::spawn_blocking(move || {
+            looked.look.0.store(Arc::new(look(&looked, &mut judge, others)));
+            (judge, inquiry.map(|inquiry| looked.problems(&inquiry, clock::now())))
+        });
+        let problems;
+        (judge, problems) = found.await.unwrap_or_default();
+        if let Some(problems) = problems {
+            metrics.show(&problems);
+            logged = log(&entries(problems, sources.in_kubernetes), &logged);
+        }
     }
 }
 
-/// Logs the problems that are not among `logged`, and returns those that last.
-fn log(problems: &[Problem], logged: &BTreeSet<String>) -> BTreeSet<String> {
-    let unlogged = problems.iter().filter(|problem| UNLOGGED.contains(&problem.kind));
-    let lasting = unlogged.map(|Problem { kind, what }| {
-        if !logged.contains(what) {
-            let ProblemKind { name, effect, next, .. } = kind;
-            tracing::warn!(kind = name, effect, next, "{what}");
+fn look(
+    sources: &Sources,
+    judge: &mut TrafficJudge,
+    mut replicas: Vec<ReplicaLook>,
+) -> ClusterLook {
+    let (service, view) = (&sources.service, sources.service.view.load_full());
+    let own = ReplicaLook {
+        name: sources.replica.clone(),
+        configuration: sources.configuration,
+        log_trouble: sources.log.location().problem(),
+        window: judge.record(&view, TrafficSums(service.streams.faults().collect())),
+    };
+    replicas.insert(0, own);
+    let window = TrafficWindow::sum(replicas.iter().map(|replica| &replica.window));
+    // With several profiles, an idle endpoint may be one for other requests.
+    let may_pile_up = match service.config.scheduler.profiles() {
+        [only] => only.scorers.iter().any(|weighted| !weighted.scorer.plugin.goes_by_cost()),
+        _ => false,
+    };
+    ClusterLook { traffic: judge.judge(&view, &window, may_pile_up), replicas }
+}
+
+/// Logs the kinds of problems that have begun or ended since those `logged`, and returns those that last.
+fn log(problems: &[ProblemStatus], logged: &BTreeSet<String>) -> BTreeSet<String> {
+    for ProblemStatus { kind, what, effect, next, .. } in problems {
+        if !logged.contains(kind) {
+            tracing::warn!(kind, effect, next, "{what}");
         }
-        what.clone()
-    });
-    lasting.collect()
+    }
+    let lasting = problems.iter().map(|problem| problem.kind.clone()).collect();
+    for kind in logged.difference(&lasting) {
+        tracing::info!(kind, "a problem is no longer listed");
+    }
+    lasting
 }

@@ -2,14 +2,20 @@
 
 use std::time::Instant;
 
+use convoy_proto::admin::StatusReport;
+
 use super::{Sources, attention::Facts};
 
 impl Sources {
-    pub(super) fn facts(&self, siblings: usize, now: Instant) -> Facts {
+    pub(super) fn facts(&self, status: &StatusReport, siblings: usize, now: Instant) -> Facts {
         let (view, published) = (self.log.view(), self.log.published());
         let silent = view.silent.iter().map(|one| (one.address.to_string(), one.why.clone()));
         let refusals = self.log.links().map(|links| links.refusals(now));
         let scrapes = &self.limits.scrapes;
+        let look = self.look.0.load();
+        let troubled = status.endpoints.iter().filter(|endpoint| endpoint.problem.is_some());
+        let of_endpoints = troubled.filter_map(|one| look.traffic.of_endpoints.get(&one.address));
+        let (all, others) = (look.replicas.iter(), look.replicas.iter().skip(1));
         Facts {
             siblings,
             silent: silent.collect(),
@@ -20,6 +26,13 @@ impl Sources {
             objectives: self.unknown_objectives(),
             scrapes_max: scrapes.take_turns().then(|| scrapes.connections_max()),
             merged: self.service.requests.merged(),
+            of_traffic: of_endpoints.chain(&look.traffic.of_gateways).cloned().collect(),
+            log_troubles: others
+                .filter_map(|one| Some((one.name.clone(), one.log_trouble.clone()?)))
+                .collect(),
+            configurations: all
+                .filter_map(|one| Some((one.name.clone(), one.configuration?)))
+                .collect(),
         }
     }
 

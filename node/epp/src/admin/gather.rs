@@ -9,21 +9,24 @@ use bytes::Bytes;
 use convoy_picking::endpoints::{EndpointTrouble, Member};
 use convoy_proto::admin::{
     ActorStatus, ClusterStatus, EndpointStatus, IndexStatus, MemberStatus, OverlayStatus,
-    ReplicaStatus, Role, StatusReport,
+    ReplicaStatus, Role, SetAsideReason, StatusReport,
 };
 use convoy_raft::{
     cluster::{ReplicaView, RoleView},
     machine::MachineDigest,
 };
 use convoy_system::version;
+use serde::de::DeserializeOwned;
 
 use super::{
-    attention::{Problem, problems},
+    attention::{Problem, entries, problems},
     history::History,
+    look::{LOOK_TOPIC, PublishedLook},
+    traffic::TrafficFindings,
 };
 use crate::{
     cluster::{ReplicatedLog, SiblingReplicas},
-    extproc::Service,
+    extproc::{ResponseObservation, Service},
     gossip,
     health::{LifePhase, Readiness},
     pool::{SourceMetrics, set_aside},
@@ -49,6 +52,11 @@ pub struct Sources {
     pub actors: supervision::ActorMetrics,
     pub listing: SourceMetrics,
     pub limits: ProcessLimits,
+    pub look: PublishedLook,
+    /// A digest of the configuration, the same on replicas that have the same one.
+    pub configuration: Option<u64>,
+    /// The process runs in a pod.
+    pub in_kubernetes: bool,
 }
 
 /// Limits of the process that nothing else in [`Sources`] knows.
@@ -85,10 +93,15 @@ const DIGEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Sources {
     pub(super) async fn inquire(&self, now: Instant) -> StatusInquiry {
-        let asked = (self.digest(), self.inquire_siblings(now), self.log.reports());
-        let (digested, inquiry, reports) = tokio::join!(asked.0, asked.1, asked.2);
-        let others = reports.iter().filter_map(|report| serde_json::from_slice(report).ok());
-        StatusInquiry { digested, others: others.collect(), ..inquiry }
+        let asked = (self.digest(), self.inquire_siblings(now), self.ask_others(b""));
+        let (digested, inquiry, others) = tokio::join!(asked.0, asked.1, asked.2);
+        StatusInquiry { digested, others, ..inquiry }
+    }
+
+    /// What the other replicas [report](Self::report_on) on `topic`.
+    pub(super) async fn ask_others<T: DeserializeOwned>(&self, topic: &[u8]) -> Vec<T> {
+        let reports = self.log.reports(topic).await;
+        reports.iter().filter_map(|report| serde_json::from_slice(report).ok()).collect()
     }
 
     /// Asks for what problems follow from.
@@ -102,9 +115,9 @@ impl Sources {
 
     pub(super) fn status(&self, inquiry: &StatusInquiry, now: Instant) -> StatusReport {
         let status = self.report_without_problems(inquiry, now);
-        let problems = problems(&status, &self.facts(inquiry.siblings, now));
+        let problems = problems(&status, &self.facts(&status, inquiry.siblings, now));
+        let problems = entries(problems, self.in_kubernetes);
         let attention = problems.iter().map(|problem| problem.what.clone()).collect();
-        let problems = problems.into_iter().map(Into::into).collect();
         let mut status = StatusReport { attention, problems, ..status };
         status.members = [member(&status)].into_iter().chain(inquiry.others.clone()).collect();
         status.members.sort_by(|a, b| a.replica.cmp(&b.replica));
@@ -112,14 +125,18 @@ impl Sources {
     }
 
     /// What other replicas are told that ask for this one's report.
-    pub(super) fn member_report(&self, now: Instant) -> Option<Bytes> {
-        let status = self.status(&StatusInquiry::default(), now);
-        serde_json::to_vec(&member(&status)).ok().map(Bytes::from)
+    pub(super) fn report_on(&self, topic: &[u8], now: Instant) -> Option<Bytes> {
+        let report = match topic {
+            b"" => serde_json::to_vec(&member(&self.status(&StatusInquiry::default(), now))),
+            LOOK_TOPIC => serde_json::to_vec(self.look.0.load().replicas.first()?),
+            _ => return None,
+        };
+        report.ok().map(Bytes::from)
     }
 
     pub(super) fn problems(&self, inquiry: &StatusInquiry, now: Instant) -> Vec<Problem> {
         let status = self.report_without_problems(inquiry, now);
-        problems(&status, &self.facts(inquiry.siblings, now))
+        problems(&status, &self.facts(&status, inquiry.siblings, now))
     }
 
     fn report_without_problems(&self, inquiry: &StatusInquiry, now: Instant) -> StatusReport {
@@ -128,6 +145,7 @@ impl Sources {
         let index = prefixes.map(Prefixes::statistics).unwrap_or_default();
         let entries = prefixes.map_or(0, |prefixes| prefixes.overlay().memberships);
         let pending = prefixes.map_or(0, Prefixes::pending) as u64;
+        let look = self.look.0.load();
         let actors = self.actors.all().into_iter();
         StatusReport {
             replica: self.replica.clone(),
@@ -137,6 +155,8 @@ impl Sources {
             ready: self.readiness.phase() == LifePhase::Serving,
             attention: Vec::new(),
             problems: Vec::new(),
+            blind_spots: self.blind_spots(&look.traffic),
+            traffic: look.traffic.pool,
             bounds: self.bounds(index.bytes),
             members: Vec::new(),
             cluster: self.cluster(digested),
@@ -148,11 +168,27 @@ impl Sources {
             overlay: OverlayStatus { entries, pending },
             queue: self.queue_status(now),
             list_refused: self.listing.is_refused(),
-            endpoints: self.endpoints(now),
+            endpoints: self.endpoints(&look.traffic, now),
             actors: actors
                 .map(|(name, restarts)| ActorStatus { name: name.to_owned(), restarts })
                 .collect(),
         }
+    }
+
+    fn blind_spots(&self, traffic: &TrafficFindings) -> Vec<String> {
+        let unobserved = match self.service.behaviour.observation {
+            ResponseObservation::Full => None,
+            ResponseObservation::Some(_) => {
+                Some("errors and times of the responses that --response-observation leaves out")
+            }
+            ResponseObservation::Off => {
+                Some("errors and times of responses: --response-observation is off")
+            }
+        };
+        let unconfirmed =
+            "whether the gateway follows picks: it does not say which endpoint served";
+        let unconfirmed = traffic.is_unconfirmed.then_some(unconfirmed);
+        unobserved.into_iter().chain(unconfirmed).map(str::to_owned).collect()
     }
 
     /// The digest of this replica's state, which the applier computes between two entries.
@@ -206,15 +242,16 @@ impl Sources {
         }
     }
 
-    fn endpoints(&self, now: Instant) -> Vec<EndpointStatus> {
+    fn endpoints(&self, traffic: &TrafficFindings, now: Instant) -> Vec<EndpointStatus> {
         let (view, seen) = (self.service.view.load_full(), self.gossip.status());
-        view.members.iter().map(|member| self.endpoint(member, &seen, now)).collect()
+        view.members.iter().map(|member| self.endpoint(member, &seen, traffic, now)).collect()
     }
 
     fn endpoint(
         &self,
         member: &Member,
         seen: &gossip::GossipStatus,
+        traffic: &TrafficFindings,
         now: Instant,
     ) -> EndpointStatus {
         let age =
@@ -227,8 +264,13 @@ impl Sources {
             let seen = seen.endpoints.get(&member.endpoint.key.address);
             seen.and_then(|seen| seen.owner.as_ref()).map(ToString::to_string)
         };
+        let address = member.endpoint.key.address;
+        let set_aside = set_aside(member, now, self.service.behaviour.load_age_max);
+        // That it is not ready, or gone, says more than its last requests.
+        let is_there = member.ready && set_aside != Some(SetAsideReason::Gone);
+        let problem = traffic.of_endpoints.get(&address).filter(|_| is_there);
         EndpointStatus {
-            address: member.endpoint.key.address,
+            address,
             name: member.endpoint.key.name.clone(),
             ready: member.ready,
             owner,
@@ -237,7 +279,9 @@ impl Sources {
             running: load.and_then(|load| load.running_requests()),
             kv_used: load.and_then(|load| load.kv_used_ratio()),
             in_flight: member.endpoint.in_flight.requests(),
-            set_aside: set_aside(member, now, self.service.behaviour.load_age_max),
+            set_aside,
+            traffic: traffic.endpoints.get(&address).copied().unwrap_or_default(),
+            problem: problem.map(|problem| problem.kind.name.to_owned()),
             failures: match member.endpoint.in_flight.health().trouble() {
                 EndpointTrouble::Failing(failures) => failures,
                 EndpointTrouble::None | EndpointTrouble::Gone => 0,
@@ -261,6 +305,7 @@ fn member(status: &StatusReport) -> MemberStatus {
         requests: used(OPEN_REQUESTS),
         memory_bytes: used(PROCESS_MEMORY),
         attention: status.attention.clone(),
+        kinds: status.problems.iter().map(|problem| problem.kind.clone()).collect(),
     }
 }
 

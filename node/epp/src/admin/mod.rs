@@ -17,6 +17,12 @@ mod bounds;
 
 mod attention;
 
+mod traffic;
+
+mod look;
+
+pub use look::PublishedLook;
+
 mod attention_watcher;
 
 pub use attention_watcher::watcher;

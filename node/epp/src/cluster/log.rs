@@ -130,10 +130,10 @@ impl ReplicatedLog {
         Err(SecretError::Other { path: path.clone() })
     }
 
-    /// The reports of the other replicas that answer in time.
-    pub async fn reports(&self) -> Vec<Bytes> {
+    /// The reports on `topic` of the other replicas that answer in time.
+    pub async fn reports(&self, topic: &[u8]) -> Vec<Bytes> {
         match self.links() {
-            Some(links) => reports::ask(links, &self.view()).await,
+            Some(links) => reports::ask(links, &self.view(), topic).await,
             None => Vec::new(),
         }
     }

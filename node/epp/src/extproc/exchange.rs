@@ -338,7 +338,12 @@ impl Exchange {
                 context.reporter.on_unread(unread, request.path(), record);
             }
             let policies = context.service.policies.load();
-            request.apply_policies(&policies, &context.service.config, &mut context.random, record);
+            let config = &context.service.config;
+            if let Some(unknown) =
+                request.apply_policies(&policies, config, &mut context.random, record)
+            {
+                context.reporter.on_unknown_objective(unknown, record);
+            }
             self.tenant_charge =
                 limits::admit(request, record, &context.service, now).map_err(NoPick::Refused)?;
             if !waiting::may_go(request, record, context, now) {

@@ -153,15 +153,18 @@ impl IncomingRequest {
 
     /// Records the priority that the operator's objectives give the request, and applies the operator's rewrite of the
     /// model, which has precedence over a header's. The objective is that of the header, else that of the model.
+    ///
+    /// Returns the objective that the request names, if there is no such one.
     pub(super) fn apply_policies(
         &self,
         policies: &Policies,
         config: &Checked,
         random: &mut fastrand::Rng,
         record: &mut RequestRecord,
-    ) {
+    ) -> Option<&str> {
         let of_model = || config.model_objectives.get(&record.model).map(String::as_str);
-        let objective = first_text(&self.headers, &names::OBJECTIVE).or_else(of_model);
+        let named = first_text(&self.headers, &names::OBJECTIVE);
+        let objective = named.or_else(of_model);
         record.priority = policies.priority(objective, &record.model);
         if record.fairness_id.is_none() {
             let mut headers = config.fairness_headers.iter();
@@ -173,6 +176,7 @@ impl IncomingRequest {
             record.model_rewrite = Some(target.to_owned());
             record.rewritten_by = Some(by.to_owned());
         }
+        named.filter(|named| !policies.has_objective(named))
     }
 
     /// The model that a header asks for instead of the body's.

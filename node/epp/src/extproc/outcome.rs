@@ -6,7 +6,7 @@ use std::{
 };
 
 use convoy_formats::{AnswerError, AnswerText, Api, answer_error};
-use convoy_picking::endpoints::{EndpointEvent, EndpointTrouble, PoolEndpoint};
+use convoy_picking::endpoints::{AnswerSum, EndpointEvent, EndpointTrouble, PoolEndpoint};
 use convoy_proto::hot::HeaderList;
 use convoy_system::clock;
 use smallvec::SmallVec;
@@ -16,6 +16,9 @@ use crate::prefix::{AnswerChain, PromptScratch, Sighting};
 
 /// An answer that has gone on for so long goes well: some take minutes.
 const WELL_AFTER: Duration = Duration::from_secs(1);
+
+/// Most of the time of a shorter answer goes into its prompt.
+const TIMED_TOKENS_MIN: u64 = 16;
 
 /// Watches one answer. When it is dropped before the answer ended, that was cut.
 #[derive(Debug)]
@@ -29,6 +32,7 @@ pub(super) struct OutcomeWatch {
     /// `None` if no later prompt will find the answer cached.
     answer: Option<AnswerChain>,
     phase: AnswerPhase,
+    sent_at: Instant,
     /// Whether errors can be told from text.
     is_json: bool,
 }
@@ -51,6 +55,7 @@ impl OutcomeWatch {
         api: Api,
         is_streamed: bool,
         prompt: &mut PromptScratch,
+        sent_at: Instant,
     ) -> Self {
         let text = AnswerText::new(api, is_streamed);
         Self {
@@ -59,6 +64,7 @@ impl OutcomeWatch {
             prefill: picked.prefill.clone(),
             sightings: picked.sightings.clone(),
             phase: AnswerPhase::Awaited,
+            sent_at,
             is_json: api != Api::VllmGrpc,
         }
     }
@@ -73,6 +79,8 @@ impl OutcomeWatch {
     ) {
         if record.response.is_rerouted {
             self.follow_served(record, service, now);
+        } else if record.response.served_by.as_deref().is_none_or(str::is_empty) {
+            self.count(AnswerSum::Unconfirmed);
         }
         let status = headers.get(":status").or_else(|| headers.get("status")).unwrap_or_default();
         let error = match (status, headers.get("grpc-status")) {
@@ -81,12 +89,16 @@ impl OutcomeWatch {
             ([b'5', ..], _) | (_, Some(b"2" | b"4" | b"13" | b"14" | b"15")) => AnswerError::Server,
             _ => AnswerError::Request,
         };
+        if status == b"404" && self.phase != AnswerPhase::Over {
+            self.count(AnswerSum::NotFound);
+        }
         self.fail(error, service, now);
     }
 
     /// The gateway found nobody at the picked endpoint, and sent the request to another.
     fn follow_served(&mut self, record: &RequestRecord, service: &Service, now: Instant) {
         learn(&self.endpoint, EndpointEvent::Failed, now);
+        self.count(AnswerSum::Bypassed);
         let sighting = self.sightings.pop();
         let (served, view) = (record.response.served_by.as_deref(), service.view.load());
         let served =
@@ -94,6 +106,7 @@ impl OutcomeWatch {
         let sighting = sighting.zip(service.prefixes.as_ref());
         if let Some(served) = served {
             self.endpoint = Arc::clone(&served.endpoint);
+            self.count(AnswerSum::Substituted);
             let moved =
                 sighting.map(|(sighting, prefixes)| prefixes.moved(&sighting, &self.endpoint));
             self.sightings.extend(moved);
@@ -119,6 +132,10 @@ impl OutcomeWatch {
         match self.phase {
             AnswerPhase::Awaited => {
                 self.phase = AnswerPhase::Begun { at: now };
+                self.endpoint
+                    .in_flight
+                    .answers()
+                    .began(now.saturating_duration_since(self.sent_at));
                 confirm(&std::mem::take(&mut self.sightings), service);
             }
             AnswerPhase::Begun { at } if WELL_AFTER <= now.saturating_duration_since(at) => {
@@ -130,7 +147,10 @@ impl OutcomeWatch {
     }
 
     /// The answer is whole.
-    pub(super) fn on_end(&mut self, service: &Service, now: Instant) {
+    pub(super) fn on_end(&mut self, record: &RequestRecord, service: &Service, now: Instant) {
+        if self.phase != AnswerPhase::Over {
+            self.count_tokens(record, now);
+        }
         match std::mem::replace(&mut self.phase, AnswerPhase::Over) {
             AnswerPhase::Awaited | AnswerPhase::Begun { .. } => {
                 confirm(&std::mem::take(&mut self.sightings), service);
@@ -144,6 +164,26 @@ impl OutcomeWatch {
         }
     }
 
+    fn count_tokens(&self, record: &RequestRecord, now: Instant) {
+        let (in_flight, usage) = (&self.endpoint.in_flight, &record.response.usage);
+        // vLLM leaves the count out where it is 0.
+        let cached = usage.cached_tokens.or(in_flight.tells_cached().then_some(0));
+        if let Some((prompt, cached)) = usage.prompt_tokens.zip(cached) {
+            in_flight.answers().add(AnswerSum::PromptTokens, prompt);
+            in_flight.answers().add(AnswerSum::CachedTokens, cached.min(prompt));
+        }
+        // The speed of streams is counted while they run, for the pool's speeds.
+        if let (false, Some(tokens @ TIMED_TOKENS_MIN..)) =
+            (record.response.streaming, usage.completion_tokens)
+        {
+            in_flight.answers().wrote(tokens, now.saturating_duration_since(self.sent_at));
+        }
+    }
+
+    fn count(&self, sum: AnswerSum) {
+        self.endpoint.in_flight.answers().add(sum, 1);
+    }
+
     fn fail(&mut self, error: AnswerError, service: &Service, now: Instant) {
         if let Some(prefixes) = &service.prefixes {
             for sighting in self.sightings.drain(..) {
@@ -152,6 +192,9 @@ impl OutcomeWatch {
         }
         if self.phase != AnswerPhase::Over && error == AnswerError::Server {
             self.learn(EndpointEvent::Failed, now);
+            self.count(AnswerSum::Failed);
+        } else if self.phase != AnswerPhase::Over {
+            self.count(AnswerSum::Rejected);
         }
         self.phase = AnswerPhase::Over;
     }
@@ -168,6 +211,9 @@ impl OutcomeWatch {
 /// A client that leaves looks like a server that ends. So a cut answer counts only where something is wrong already.
 impl Drop for OutcomeWatch {
     fn drop(&mut self) {
+        if self.phase == AnswerPhase::Awaited {
+            self.count(AnswerSum::Abandoned);
+        }
         let is_open = self.phase != AnswerPhase::Over;
         if is_open && self.endpoint.in_flight.health().trouble() != EndpointTrouble::None {
             learn(&self.endpoint, EndpointEvent::Failed, clock::now());
@@ -179,6 +225,7 @@ impl Drop for OutcomeWatch {
 pub(super) fn sent(picked: &PickedEndpoint, observed: bool, service: &Service, now: Instant) {
     for endpoint in [Some(&picked.endpoint), picked.prefill.as_ref()].into_iter().flatten() {
         learn(endpoint, EndpointEvent::Tried, now);
+        endpoint.in_flight.answers().add(AnswerSum::Sent, 1);
     }
     if !observed {
         confirm(&picked.sightings, service);

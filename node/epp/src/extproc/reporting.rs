@@ -12,7 +12,7 @@ use convoy_picking::{
     endpoints::PoolEndpoint,
     scheduling::{ExtensionPoint, PickScratch, SplitStages},
 };
-use convoy_proto::admin::PickFigures;
+use convoy_proto::admin::{PickFigures, UnreadPrompt};
 use convoy_system::clock;
 
 use super::{
@@ -22,7 +22,7 @@ use super::{
     service::Service,
 };
 use crate::{
-    metrics::{Finished, PluginTimings, Recorder, SeriesCounter, countable},
+    metrics::{Finished, GatewayFault, PluginTimings, Recorder, SeriesCounter, countable},
     pool::PublishedView,
 };
 
@@ -30,8 +30,8 @@ use crate::{
 /// waits for no other thread.
 const HANDLES_MAX: usize = 4096;
 
-/// Time between two log lines about prompts that could not be read.
-const UNREAD_LOG_INTERVAL: Duration = Duration::from_mins(1);
+/// Time between two log lines about the same mistake of clients.
+const MISTAKE_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Reports one serving thread's requests.
 #[derive(Debug)]
@@ -47,6 +47,7 @@ pub(super) struct Reporter {
     key: String,
     refusals: RefusalLog,
     unread_logged_at: Option<Instant>,
+    objective_logged_at: Option<Instant>,
 }
 
 impl Reporter {
@@ -66,6 +67,7 @@ impl Reporter {
             key: String::new(),
             refusals: RefusalLog::default(),
             unread_logged_at: None,
+            objective_logged_at: None,
         }
     }
 
@@ -87,7 +89,10 @@ impl Reporter {
                 }
             }
         }
-        let PickFigures { prompt_blocks, .. } = pick.figures;
+        let PickFigures { prompt_blocks, unread, .. } = pick.figures;
+        if unread == Some(UnreadPrompt::Body) && self.service.prefixes.is_some() {
+            self.service.streams.fault(GatewayFault::NoBody);
+        }
         if let Some(matched) = pick.matched_blocks.filter(|_| 0 < prompt_blocks) {
             self.service.picks.matched(matched, prompt_blocks, pick.prompt.block_bytes);
         }
@@ -114,20 +119,27 @@ impl Reporter {
     /// Reports a request whose prompt could not be read: it is picked for by load. One a minute is logged.
     pub(super) fn on_unread(&mut self, unread: Unread, path: &str, record: &RequestRecord) {
         self.service.streams.unread(unread);
-        let now = clock::now();
-        let recently = |at: Instant| now.saturating_duration_since(at) < UNREAD_LOG_INTERVAL;
-        if self.unread_logged_at.is_some_and(recently) {
+        if !is_due(&mut self.unread_logged_at) {
             return;
         }
-        self.unread_logged_at = Some(now);
         let path = cut(path.split('?').next().unwrap_or_default());
         let request_id = &record.request_id;
         tracing::info!(request_id, path, reason = ?unread, "prompt not read: picked by load alone");
     }
 
+    /// Reports a request that names an objective which does not exist. One a minute is logged.
+    pub(super) fn on_unknown_objective(&mut self, objective: &str, record: &RequestRecord) {
+        self.service.streams.fault(GatewayFault::UnknownObjective);
+        if is_due(&mut self.objective_logged_at) {
+            let (request_id, objective) = (&record.request_id, cut(objective));
+            tracing::warn!(request_id, objective, "no such objective: the request has priority 0");
+        }
+    }
+
     pub(super) fn on_refusal(&mut self, record: &RequestRecord) {
         let Some(refusal) = &record.refusal else { return };
         self.recorder(record).failed(refusal.failure(), 1);
+        self.service.streams.fault(GatewayFault::Refused);
         if let RequestRefusal::Wait(_) | RequestRefusal::OverLimit(_) = refusal {
             self.service.recent_picks.push(record, None, &mut self.recent_picks);
         }
@@ -198,6 +210,17 @@ impl Reporter {
         let picks = &self.service.picks;
         count(&mut self.decisions, &self.key, || picks.stages(split, model));
     }
+}
+
+/// Whether to log a line that was last logged at `logged_at`. If so, that is set.
+fn is_due(logged_at: &mut Option<Instant>) -> bool {
+    let now = clock::now();
+    let is_due =
+        logged_at.is_none_or(|at| MISTAKE_LOG_INTERVAL <= now.saturating_duration_since(at));
+    if is_due {
+        *logged_at = Some(now);
+    }
+    is_due
 }
 
 /// Counts with the counter that `counters` has for `key`, or a new one.

@@ -149,7 +149,7 @@ impl ResponseWatch {
         let shows_first_token = request.wants_stream() && api != Api::Responses;
         let prompt = PromptWatch::new(picked, shows_first_token, stands_for, sent_at);
         let outcome =
-            || OutcomeWatch::new(picked, api, request.wants_stream(), &mut context.prompt);
+            || OutcomeWatch::new(picked, api, request.wants_stream(), &mut context.prompt, sent_at);
         let token_lengths = context.service.view.token_lengths();
         Self {
             running: Some(running),
@@ -320,10 +320,10 @@ impl ResponseWatch {
     }
 
     pub(super) fn on_end(&mut self, record: &mut RequestRecord, service: &Service, now: Instant) {
-        if let Some(outcome) = &mut self.outcome {
-            outcome.on_end(service, now);
-        }
         record.response.usage = self.answer.usage().unwrap_or_default();
+        if let Some(outcome) = &mut self.outcome {
+            outcome.on_end(record, service, now);
+        }
         record.response.ended_at = Some(now);
         if let Some(mut prompt) = self.prompt.take() {
             prompt.on_end(record.response.usage.completion_tokens, now);

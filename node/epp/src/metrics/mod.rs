@@ -34,7 +34,7 @@ pub use queue::{ImmediatePicks, QueueMetrics, WaitEnd};
 pub use readers::{PageReaders, ReadersRule};
 pub use recorder::{Failure, Finished, Recorder};
 pub use requests::RequestMetrics;
-pub use streams::{Bound, StreamEnd, StreamMetrics};
+pub use streams::{Bound, GatewayFault, StreamEnd, StreamMetrics};
 pub use totals::PickTotals;
 pub use waiting::{CountedWait, WaitingCounts, WaitingSum};
 

@@ -47,6 +47,25 @@ const UNREAD: [(Unread, &str); 4] = [
     (Unread::Prompt, "prompt"),
 ];
 
+/// What goes wrong between a gateway and this replica. Replicas exchange the counts by position, so the order stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GatewayFault {
+    /// A connection without TLS, where it is expected.
+    NoTls,
+    /// Any other failed handshake.
+    Handshake,
+    NoHttp2,
+    /// A request whose body is not sent before the pick.
+    NoBody,
+    UnknownObjective,
+    /// A request that got a refusal.
+    Refused,
+}
+
+/// The label of each [`GatewayFault`].
+const GATEWAY_FAULTS: [&str; 6] =
+    ["no_tls", "handshake", "no_http2", "no_body", "unknown_objective", "refused"];
+
 /// The bound that was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
@@ -115,6 +134,7 @@ pub struct StreamMetrics {
     /// In the order of [`Bound::ALL`].
     by_bound: [Counter; Bound::ALL.len()],
     unread: [Counter; UNREAD.len()],
+    faults: [Counter; GATEWAY_FAULTS.len()],
     open: Gauge,
     duration: SharedHistogram,
     held_bytes: Gauge,
@@ -128,6 +148,7 @@ impl StreamMetrics {
         let end = |code| ends.get_or_create_owned(&CodeLabels { code });
         let refused: Family<BoundLabels, Counter> = Family::default();
         let unread: Family<ReasonLabels, Counter> = Family::default();
+        let faults: Family<ReasonLabels, Counter> = Family::default();
         let metrics = Self {
             ok: end("OK"),
             cancelled: end("Canceled"),
@@ -136,6 +157,8 @@ impl StreamMetrics {
             // A counter that is absent at first has no visible increase when it appears.
             by_bound: Bound::ALL.map(|bound| refused.get_or_create_owned(&bound.labels())),
             unread: UNREAD.map(|(_, reason)| unread.get_or_create_owned(&ReasonLabels { reason })),
+            faults: GATEWAY_FAULTS
+                .map(|reason| faults.get_or_create_owned(&ReasonLabels { reason })),
             open: Gauge::default(),
             duration: buckets::stream(),
             held_bytes: Gauge::default(),
@@ -153,6 +176,8 @@ impl StreamMetrics {
         registry.register("convoy_refused", help, refused);
         let help = "Requests picked for by load, because their prompt could not be read, by reason";
         registry.register("convoy_unread_prompts", help, unread);
+        let help = "Connections of gateways that failed, and requests that were refused or lack a body or a known objective";
+        registry.register("convoy_gateway_faults", help, faults);
         let help = "Bytes of request and response bodies held";
         registry.register("convoy_bodies_held_bytes", help, metrics.held_bytes.clone());
         let help = "Connections from gateways";
@@ -209,7 +234,17 @@ impl StreamMetrics {
         self.connections.dec();
     }
 
-    pub fn handshake_failed(&self) {
-        self.failed_handshakes.inc();
+    pub fn fault(&self, fault: GatewayFault) {
+        if matches!(fault, GatewayFault::NoTls | GatewayFault::Handshake) {
+            self.failed_handshakes.inc();
+        }
+        if let Some(counter) = self.faults.get(fault as usize) {
+            counter.inc();
+        }
+    }
+
+    /// How often each [`GatewayFault`] has happened.
+    pub fn faults(&self) -> impl Iterator<Item = u64> {
+        self.faults.iter().map(Counter::get)
     }
 }

@@ -1,15 +1,17 @@
 //! Starts a replica: its core, and the ports around it.
 
-use std::{num::NonZeroUsize, sync::Arc, thread};
+use std::{env, num::NonZeroUsize, sync::Arc, thread};
 
 use convoy_credentials::{CredentialFiles, Credentials};
 use convoy_http2::Limits;
+use convoy_notation::document::Document;
 use convoy_picking::{config, registry as plugins};
 use convoy_raft::identity::ReplicaName;
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
 use rustls::crypto::ring;
 use tracing::Instrument as _;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     AdminAddress, ReplicaError, RunningReplica, Serving, Settings, Tls,
@@ -147,6 +149,7 @@ fn sources(
     readiness: Readiness,
     limits: admin::ProcessLimits,
 ) -> admin::Sources {
+    let written = settings.configuration.read().ok().and_then(|text| Document::parse(&text).ok());
     admin::Sources {
         replica: settings.cluster.name.to_string(),
         pool: settings.pool.name.clone().unwrap_or_default(),
@@ -160,6 +163,9 @@ fn sources(
         actors: core.actors.clone(),
         listing: core.listing.clone(),
         limits,
+        look: admin::PublishedLook::default(),
+        configuration: written.map(|written| xxh3_64(written.canonical().as_bytes())),
+        in_kubernetes: env::var_os("KUBERNETES_SERVICE_HOST").is_some(),
     }
 }
 

@@ -199,6 +199,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<S> {
                 if let Some(bound) = refusals::of_connection(&error) {
                     self.streams.refused_by(bound);
                 }
+                if matches!(error, ConnectionError::Preface) {
+                    self.streams.count_no_http2();
+                }
                 tracing::debug!(%error, "a gateway broke the protocol: connection closed");
                 // The GOAWAY with the reason is sent if the socket takes it at once, and else dropped.
                 let _ = self.poll_write(cx);

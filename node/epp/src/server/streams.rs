@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::{ServingThread, refusals};
 use crate::{
     extproc::{CallingGateway, Exchange, Flow, ThreadContext},
-    metrics::{Bound, StreamEnd},
+    metrics::{Bound, GatewayFault, StreamEnd},
 };
 
 mod leaving;
@@ -93,6 +93,10 @@ impl ServedStreams {
     /// Counts a refusal that concerns no stream.
     pub(super) fn refused_by(&self, bound: Bound) {
         self.thread.context.borrow().service.streams.refused_by(bound);
+    }
+
+    pub(super) fn count_no_http2(&self) {
+        self.thread.context.borrow().service.streams.fault(GatewayFault::NoHttp2);
     }
 
     /// Whether idle connections are to make room for others.

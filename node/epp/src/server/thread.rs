@@ -20,10 +20,17 @@ use super::{
     serving_thread::{ServingThread, SharedServer},
     tls::{self, is_disconnect},
 };
-use crate::{bounds::ConnectionPermit, metrics::StreamMetrics, watchdog::Heartbeat};
+use crate::{
+    bounds::ConnectionPermit,
+    metrics::{GatewayFault, StreamMetrics},
+    watchdog::Heartbeat,
+};
 
 /// A client that has not finished its TLS handshake by then is not a gateway.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first byte of every TLS connection.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Connections that wait for their thread. Further ones are closed: the thread does not keep up with those
 /// that it has.
@@ -129,18 +136,25 @@ async fn serve(socket: std::net::TcpStream, thread: Rc<ServingThread>) -> io::Re
     let Some(config) = shared.tls else {
         return ConnectionDriver::new(socket, thread, go_away_at).serve(shared.phase).await;
     };
-    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls::accept(socket, config));
-    let socket = match handshake.await {
+    let mut first = [TLS_HANDSHAKE];
+    let handshake = async {
+        socket.peek(&mut first).await?;
+        tls::accept(socket, config).await
+    };
+    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
+    let fault =
+        if first == [TLS_HANDSHAKE] { GatewayFault::Handshake } else { GatewayFault::NoTls };
+    let socket = match shaken {
         Ok(Ok(socket)) => socket,
         Ok(Err(error)) => {
             if !is_disconnect(&error) {
-                shared.service.streams.handshake_failed();
+                shared.service.streams.fault(fault);
                 tracing::debug!(%error, "a TLS handshake failed");
             }
             return Ok(());
         }
         Err(_late) => {
-            shared.service.streams.handshake_failed();
+            shared.service.streams.fault(fault);
             return Ok(());
         }
     };

@@ -3,18 +3,25 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use convoy_proto::admin::{
-    BoundStatus, EndpointStatus, MemberStatus, ProblemStatus, Role, StatusReport,
+    BoundStatus, EndpointStatus, MemberStatus, ProblemStatus, Role, StatusReport, TrafficFigures,
 };
 
 use super::table::{TextTable, known, percent, size, span};
 
-/// The number of endpoints shown. If there are more, the busiest are.
+/// The number of endpoints shown. If there are more, those with problems and the busiest are.
 const ENDPOINTS_SHOWN: usize = 20;
 
 pub(super) fn to_text(status: &StatusReport, width: Option<usize>) -> String {
-    let mut text = head(status);
+    let mut text = String::new();
     problems(status, &mut text);
     problems_of_others(status, &mut text);
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    text.push_str(&head(status));
+    for what in &status.blind_spots {
+        line(&mut text, &format!("not seen: {what}"));
+    }
     if status.cluster.role != Role::Alone {
         text.push('\n');
         replicas(status).write(&mut text, width);
@@ -32,10 +39,13 @@ pub(super) fn to_text(status: &StatusReport, width: Option<usize>) -> String {
 
 /// Each problem with what it means and what to do next. Older pickers say only what is wrong.
 fn problems(status: &StatusReport, text: &mut String) {
-    for ProblemStatus { what, effect, next, .. } in &status.problems {
+    for ProblemStatus { what, effect, next, consequences, .. } in &status.problems {
         line(text, &format!("! {what}"));
         line(text, &format!("    for requests: {effect}"));
         line(text, &format!("    next: {next}"));
+        for what in consequences {
+            line(text, &format!("    also: {what}"));
+        }
     }
     if status.problems.is_empty() {
         for what in &status.attention {
@@ -68,7 +78,7 @@ fn line(text: &mut String, line: &str) {
 }
 
 fn head(status: &StatusReport) -> String {
-    let StatusReport { replica, version, pool, uptime_s, cluster, index, overlay, .. } = status;
+    let StatusReport { replica, version, pool, uptime_s, cluster, index, .. } = status;
     let mut text = String::new();
     let role = match cluster.role {
         Role::Alone => "alone".to_owned(),
@@ -87,10 +97,9 @@ fn head(status: &StatusReport) -> String {
         let log = format!("{applied} of {committed} entries applied, digest {digest}");
         line(&mut text, &format!("generation {generation}, term {term}: {log}"));
     }
-    let (blocks, bytes, entries) = (index.blocks, size(index.bytes), overlay.entries);
+    let (blocks, bytes) = (index.blocks, size(index.bytes));
     let held = index.memberships;
-    let index =
-        format!("index: {blocks} blocks, held {held} times, in {bytes}; overlay: {entries}");
+    let index = format!("index: {blocks} blocks, held {held} times, in {bytes}");
     line(&mut text, &index);
     if let Some(queue) = &status.queue {
         let waiting: u64 = queue.priorities.iter().map(|priority| priority.requests).sum();
@@ -167,9 +176,14 @@ fn marked(value: Option<String>, usual: Option<&String>) -> String {
 
 /// Problems that only other replicas see.
 fn problems_of_others(status: &StatusReport, text: &mut String) {
-    for MemberStatus { replica, attention, .. } in &status.members {
-        for what in attention.iter().filter(|what| !status.attention.contains(what)) {
-            line(text, &format!("! {replica} says: {what}"));
+    for MemberStatus { replica, attention, kinds, .. } in &status.members {
+        for (position, what) in attention.iter().enumerate() {
+            let is_same = |own: &ProblemStatus| {
+                kinds.get(position) == Some(&own.kind) || own.consequences.contains(what)
+            };
+            if !status.attention.contains(what) && !status.problems.iter().any(is_same) {
+                line(text, &format!("! {replica} says: {what}"));
+            }
         }
     }
 }
@@ -182,7 +196,8 @@ fn endpoints(status: &StatusReport, text: &mut String, width: Option<usize>) {
     if ENDPOINTS_SHOWN < shown.len() {
         shown.sort_by_key(|endpoint| {
             let asked = endpoint.waiting.unwrap_or(0) + endpoint.running.unwrap_or(0);
-            std::cmp::Reverse(asked.max(endpoint.in_flight))
+            let stands_out = endpoint.problem.is_some() || endpoint.set_aside.is_some();
+            std::cmp::Reverse((stands_out, asked.max(endpoint.in_flight)))
         });
         shown.truncate(ENDPOINTS_SHOWN);
     }
@@ -205,15 +220,65 @@ fn endpoints(status: &StatusReport, text: &mut String, width: Option<usize>) {
         ]);
     }
     table.write(text, width);
+    if 0 < status.traffic.requests {
+        text.push('\n');
+        traffic(&status.traffic, &shown).write(text, width);
+    }
     let rest = status.endpoints.len() - shown.len();
     if 0 < rest {
         line(text, &format!("and {rest} less busy ones; --output json lists all"));
     }
 }
 
+/// How requests went in the pool, and at each of `endpoints`.
+fn traffic(pool: &TrafficFigures, endpoints: &[&EndpointStatus]) -> TextTable {
+    let mut table = TextTable::under(&[
+        "LAST 20 S",
+        "REQUESTS",
+        "ERRORS",
+        "BYPASSED",
+        "FIRST TOKEN",
+        "TOKENS/S",
+        "CACHED",
+        "PROBLEM",
+    ]);
+    let each =
+        endpoints.iter().map(|one| (one.address.to_string(), &one.traffic, one.problem.clone()));
+    for (name, figures, problem) in [("the pool".to_owned(), pool, None)].into_iter().chain(each) {
+        table.row([
+            name,
+            figures.requests.to_string(),
+            figures.errors.to_string(),
+            figures.bypassed.to_string(),
+            known(figures.first_token_ms.map(|ms| format!("{ms}ms"))),
+            known(figures.tokens_per_s.map(f64::round)),
+            known(figures.cached.map(percent)),
+            problem.unwrap_or_default(),
+        ]);
+    }
+    table
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cause_is_the_first_line_and_other_replicas_do_not_repeat_it() {
+        let problem =
+            ProblemStatus { kind: "slow".into(), what: "x takes 7 s".into(), ..<_>::default() };
+        let other = MemberStatus {
+            replica: "b".into(),
+            attention: vec!["x takes 8 s".into(), "it lags".into()],
+            kinds: vec!["slow".into(), "lagging".into()],
+            ..<_>::default()
+        };
+        let status =
+            StatusReport { problems: vec![problem], members: vec![other], ..<_>::default() };
+        let text = to_text(&status, None);
+        assert!(text.starts_with("! x takes 7 s\n") && !text.contains("8 s"), "{text}");
+        assert!(text.contains("! b says: it lags"), "{text}");
+    }
 
     #[test]
     fn what_differs_from_most_replicas_is_marked() {

@@ -59,6 +59,12 @@ impl Document {
         }
     }
 
+    /// A text that is the same for documents that differ only in comments, layout and the order of keys.
+    pub fn canonical(mut self) -> String {
+        self.0.sort_all_objects();
+        self.0.to_string()
+    }
+
     /// The whole document.
     pub fn root(&self) -> Node<'_> {
         Node::new(KeyPath::default(), &self.0, &IgnoredKeys::default())

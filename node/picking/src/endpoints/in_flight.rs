@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use super::{EndpointReading, adapter_uses::AdapterUses, health::EndpointHealth};
+use super::{EndpointAnswers, EndpointReading, adapter_uses::AdapterUses, health::EndpointHealth};
 
 /// The least tokens that a request counts as: the end of its prompt, which is no whole block, and
 /// the beginning of its response. So endpoints that were sent only short requests differ too.
@@ -53,6 +53,7 @@ pub(super) struct InFlightCounters {
     found_tokens: AtomicU64,
     reading: EndpointReading,
     health: EndpointHealth,
+    answers: EndpointAnswers,
 }
 
 /// Prompt tokens that an engine was believed to have cached, and those of them that it found.
@@ -119,6 +120,11 @@ impl InFlight {
     /// Whether requests there go well.
     pub fn health(&self) -> &EndpointHealth {
         &self.counters.health
+    }
+
+    /// What became of this replica's requests there.
+    pub fn answers(&self) -> &EndpointAnswers {
+        &self.counters.answers
     }
 
     /// The adapters that it was sent requests for.

@@ -1,6 +1,7 @@
 //! Endpoints, their loads, and the view of both that a pick reads.
 
 mod adapter_uses;
+mod answers;
 mod health;
 mod in_flight;
 mod listed;
@@ -16,6 +17,7 @@ mod view;
 mod work;
 
 pub use adapter_uses::{AdapterName, AdapterUses};
+pub use answers::{AnswerSum, EndpointAnswers, LATE_STEPS};
 pub use health::{EndpointHealth, EventCounts};
 pub use in_flight::{CachedTokens, InFlight, InFlightDifference, TOKENS_MIN, Tally, UnderWay};
 pub use listed::{ListedEndpoint, PoolEvent};

@@ -1,6 +1,6 @@
 //! Problems of the cluster: its replicas, and the log that they share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_proto::admin::{ClusterStatus, ReplicaStatus, Role, StatusReport};
 
@@ -15,14 +15,22 @@ const REFUSALS_MAX: usize = 4;
 pub(super) fn find(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem>) {
     let cluster = &status.cluster;
     leader(cluster, found);
-    found.extend(cluster.log_trouble.clone().map(|what| kinds::LOG_MISPLACED.problem(what)));
+    // A replica that keeps its log elsewhere takes part, so that explains nothing about others.
+    let own = (cluster.role != Role::Outside).then(|| status.replica.clone());
+    found.extend(
+        cluster.log_trouble.clone().map(|what| kinds::LOG_MISPLACED.problem(what).about(own)),
+    );
+    found.extend(facts.log_troubles.iter().map(|(name, what)| {
+        kinds::LOG_MISPLACED.problem(format!("replica {name} says: {what}")).about([name.clone()])
+    }));
     if facts.is_stopped {
         let what =
             "this replica cannot apply an entry of the log; the log of the process says which";
         found.push(kinds::LOG_STOPPED.problem(what));
     }
-    replicas(cluster, found);
-    peers(facts, found);
+    replicas(cluster, facts, found);
+    peers(cluster, facts, found);
+    found.extend(configurations(&facts.configurations));
     let digests: BTreeSet<_> =
         cluster.replicas.iter().filter_map(|one| one.digest.as_ref()).collect();
     if 1 < digests.len() {
@@ -53,14 +61,19 @@ fn leader(cluster: &ClusterStatus, found: &mut Vec<Problem>) {
     found.push(problem);
 }
 
-fn replicas(cluster: &ClusterStatus, found: &mut Vec<Problem>) {
-    let gone = cluster.replicas.iter().filter(|replica| !replica.alive);
-    found.extend(gone.map(|replica| {
-        kinds::REPLICA_SILENT.problem(format!("replica {} does not respond", replica.name))
-    }));
+fn replicas(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
+    for ReplicaStatus { name, address, .. } in cluster.replicas.iter().filter(|one| !one.alive) {
+        let silent = facts.silent.iter().find(|(silent, _)| Some(silent) == address.as_ref());
+        let why = silent.map(|(address, why)| format!(" at {address}: {why}")).unwrap_or_default();
+        let what = format!("replica {name} does not respond{why}");
+        found.push(kinds::REPLICA_SILENT.problem(what).about([name.clone()]));
+    }
     let declared = usize::from(cluster.declared);
     let alive = |replica: &&ReplicaStatus| replica.alive;
     let there = cluster.replicas.iter().filter(alive).count().max(1);
+    if there == 1 && 2 < declared {
+        found.push(kinds::CUT_OFF.problem("this replica reaches none of the others"));
+    }
     if there < declared {
         let what = format!("{there} of {declared} declared replicas take part in the cluster");
         found.push(kinds::REPLICAS_MISSING.problem(what));
@@ -76,21 +89,49 @@ fn replicas(cluster: &ClusterStatus, found: &mut Vec<Problem>) {
     }
 }
 
-fn peers(facts: &Facts, found: &mut Vec<Problem>) {
-    // What refuses, or is refused, is not silent.
+fn peers(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
+    // A replica that calls is known by its host alone.
     let is_of = |address: &str, peer: &str| {
         address.strip_prefix(peer).is_some_and(|port| port.is_empty() || port.starts_with(':'))
     };
+    let name_at = |peer: &str| {
+        let mut silent = cluster.replicas.iter().filter(|replica| !replica.alive);
+        let replica = silent.find(|one| one.address.as_ref().is_some_and(|at| is_of(at, peer)));
+        replica.map_or_else(|| format!("at {peer}"), |replica| replica.name.clone())
+    };
+    // What refuses, or is refused, is not silent.
     let answers = |address: &str| facts.refusals.iter().any(|(peer, _)| is_of(address, peer));
-    let silent = facts.silent.iter().filter(|(address, _)| !answers(address));
-    found.extend(silent.map(|(address, why)| {
-        kinds::ADDRESS_SILENT
-            .problem(format!("{address} in --cluster-peers leads to no other replica: {why}"))
-    }));
-    let refused = facts.refusals.iter();
-    let refused = refused.map(|(peer, why)| format!("no link with the replica at {peer}: {why}"));
-    let refused = facts.ignored.iter().cloned().chain(refused).take(REFUSALS_MAX);
-    found.extend(refused.map(|what| kinds::REPLICA_REFUSED.problem(what)));
+    for (address, why) in facts.silent.iter().filter(|(address, _)| !answers(address)) {
+        let what = format!("{address} in --cluster-peers leads to no other replica: {why}");
+        found.push(kinds::ADDRESS_SILENT.problem(what).about([name_at(address)]));
+    }
+    let mut refused = BTreeMap::<_, BTreeSet<_>>::new();
+    for (peer, why) in &facts.refusals {
+        let is_called =
+            |(other, same): &(String, String)| other != peer && is_of(other, peer) && same == why;
+        if !facts.refusals.iter().any(is_called) {
+            refused.entry(why).or_default().insert(name_at(peer));
+        }
+    }
+    let refused = refused.into_iter().map(|(why, names)| {
+        let shown: Vec<_> = names.iter().take(REFUSALS_MAX).map(String::as_str).collect();
+        let what = format!("no link with the replica {}: {why}", shown.join(" and "));
+        kinds::REPLICA_REFUSED.problem(what).about(names)
+    });
+    let ignored = facts.ignored.iter().map(|what| kinds::REPLICA_REFUSED.problem(what));
+    found.extend(ignored.chain(refused).take(REFUSALS_MAX));
+}
+
+/// Names the replicas whose configuration is not that of most.
+fn configurations(digests: &BTreeMap<String, u64>) -> Option<Problem> {
+    let count = |digest: &&u64| digests.values().filter(|other| other == digest).count();
+    let usual = digests.values().max_by_key(count)?;
+    let [odd, most] = [false, true].map(|is_usual| {
+        let replicas = digests.iter().filter(|(_, digest)| (*digest == usual) == is_usual);
+        replicas.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
+    });
+    let what = format!("the configuration of {odd} differs from that of {most}");
+    (!odd.is_empty()).then(|| kinds::CONFIGURATIONS_DIFFER.problem(what))
 }
 
 /// The problem of a replica without peers that has `siblings` beside it.

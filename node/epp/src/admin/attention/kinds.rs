@@ -8,7 +8,7 @@ pub(in crate::admin) struct ProblemKind {
     pub(in crate::admin) seen: &'static str,
     /// What it means for requests.
     pub(in crate::admin) effect: &'static str,
-    /// The next command to run, or the setting to change.
+    /// The next command to run, or the setting to change. What follows `: kubectl` is shown only in Kubernetes.
     pub(in crate::admin) next: &'static str,
 }
 
@@ -23,14 +23,14 @@ pub(in crate::admin) static POOL_EMPTY: ProblemKind = ProblemKind {
     name: "pool-empty",
     seen: "the pool has no endpoints",
     effect: "every request is refused; with flow control it waits first",
-    next: "eppctl check, or look into the endpoints file",
+    next: "look into the endpoints file, or at the pool's selector: kubectl get inferencepools -o yaml",
 };
 
 pub(in crate::admin) static NONE_READY: ProblemKind = ProblemKind {
     name: "none-ready",
     seen: "no endpoint is ready",
     effect: "every request is refused; with flow control it waits first",
-    next: "kubectl get pods",
+    next: "see why the model servers are not ready: kubectl get pods",
 };
 
 pub(in crate::admin) static BOUND_REACHED: ProblemKind = ProblemKind {
@@ -65,7 +65,7 @@ pub(in crate::admin) static ENDPOINTS_UNREADY: ProblemKind = ProblemKind {
     name: "endpoints-unready",
     seen: "some endpoints are not ready",
     effect: "they are not picked",
-    next: "kubectl get pods",
+    next: "see why they are not ready: kubectl get pods",
 };
 
 pub(in crate::admin) static ENDPOINTS_FAILING: ProblemKind = ProblemKind {
@@ -100,14 +100,14 @@ pub(in crate::admin) static OUTSIDE: ProblemKind = ProblemKind {
 pub(in crate::admin) static NO_LEADER: ProblemKind = ProblemKind {
     name: "no-leader",
     seen: "the cluster has no leader",
-    effect: "picks continue; replicas learn of new prompts by hints alone",
+    effect: "picks continue; new prompts are shared, but not stored",
     next: "eppctl status on the other replicas",
 };
 
 pub(in crate::admin) static LOG_MISPLACED: ProblemKind = ProblemKind {
     name: "log-misplaced",
-    seen: "the log is not in the data directory",
-    effect: "picks continue; the index may be lost when this replica stops",
+    seen: "the log of a replica is not in its data directory, or its disk is full",
+    effect: "picks continue; the index of that replica ages, or is lost when it stops",
     next: "let epp write to --data-dir (df -h, ls -ld), and no other process use it",
 };
 
@@ -122,21 +122,21 @@ pub(in crate::admin) static REPLICA_SILENT: ProblemKind = ProblemKind {
     name: "replica-silent",
     seen: "a replica does not respond",
     effect: "the others serve its requests, once gateways notice",
-    next: "read the log of that replica: kubectl logs POD",
+    next: "start it if it has ended, else check the network to it; read its log: kubectl logs POD",
 };
 
 pub(in crate::admin) static REPLICAS_MISSING: ProblemKind = ProblemKind {
     name: "replicas-missing",
     seen: "fewer replicas take part than are declared",
     effect: "requests are served; fewer failures are survived",
-    next: "kubectl get pods, and eppctl status on each",
+    next: "run eppctl status on each replica, and start those that are missing: kubectl get pods",
 };
 
 pub(in crate::admin) static ADDRESS_SILENT: ProblemKind = ProblemKind {
     name: "address-silent",
     seen: "an address in --cluster-peers leads to no other replica",
     effect: "none, if all replicas take part all the same",
-    next: "correct --cluster-peers, or start the replica there",
+    next: "start the replica there, or correct --cluster-peers",
 };
 
 pub(in crate::admin) static REPLICA_REFUSED: ProblemKind = ProblemKind {
@@ -164,7 +164,7 @@ pub(in crate::admin) static LAGGING: ProblemKind = ProblemKind {
     name: "lagging",
     seen: "picks are far behind the log",
     effect: "recent prompts of other replicas may miss their cache",
-    next: "kubectl top pod",
+    next: "see whether it lacks CPU time: kubectl top pod",
 };
 
 pub(in crate::admin) static ALONE: ProblemKind = ProblemKind {
@@ -176,9 +176,9 @@ pub(in crate::admin) static ALONE: ProblemKind = ProblemKind {
 
 pub(in crate::admin) static OBJECTIVE_UNKNOWN: ProblemKind = ProblemKind {
     name: "objective-unknown",
-    seen: "modelObjectives names an objective that does not exist",
-    effect: "requests for the model have priority 0",
-    next: "declare it, as an InferenceObjective or in the endpoints file",
+    seen: "modelObjectives or a request names an objective that does not exist",
+    effect: "those requests have priority 0",
+    next: "correct the name or declare it, as an InferenceObjective or in the endpoints file",
 };
 
 pub(in crate::admin) static SERIES_MERGED: ProblemKind = ProblemKind {
@@ -195,32 +195,190 @@ pub(in crate::admin) static ACTOR_RESTARTED: ProblemKind = ProblemKind {
     next: "look for \"restarting\" in the log: kubectl logs POD",
 };
 
-/// Every kind, the most urgent first.
-pub(in crate::admin) static ALL: [&ProblemKind; 26] = [
+pub(in crate::admin) static GATEWAY_TLS: ProblemKind = ProblemKind {
+    name: "gateway-tls",
+    seen: "connections of gateways fail at TLS",
+    effect: "their requests fail, or go to any endpoint",
+    next: "have the gateway use TLS and accept the certificate (docs/gateways.md), or start epp with --secure-serving=false",
+};
+
+pub(in crate::admin) static GATEWAY_PROTOCOL: ProblemKind = ProblemKind {
+    name: "gateway-protocol",
+    seen: "connections of gateways speak no HTTP/2",
+    effect: "their requests fail, or go to any endpoint",
+    next: "have the gateway use HTTP/2, and no TLS if epp has --secure-serving=false (docs/gateways.md)",
+};
+
+pub(in crate::admin) static PICKS_IGNORED: ProblemKind = ProblemKind {
+    name: "picks-ignored",
+    seen: "the gateway does not follow picks",
+    effect: "they miss their caches, and may wait beside idle endpoints",
+    next: "have the gateway route by the metadata envoy.lb, as deploy/envoy/envoy.yaml does",
+};
+
+pub(in crate::admin) static BODIES_MISSING: ProblemKind = ProblemKind {
+    name: "bodies-missing",
+    seen: "the gateway sends no bodies before the pick",
+    effect: "they go by load alone, and miss their caches",
+    next: "set request_body_mode: FULL_DUPLEX_STREAMED in the gateway's ext_proc filter",
+};
+
+pub(in crate::admin) static ENDPOINT_HANGS: ProblemKind = ProblemKind {
+    name: "endpoint-hangs",
+    seen: "an endpoint has requests, and neither answers nor computes",
+    effect: "those that are there wait until their clients give up",
+    next: "restart the model server: kubectl delete pod POD",
+};
+
+pub(in crate::admin) static ENDPOINT_UNREACHED: ProblemKind = ProblemKind {
+    name: "endpoint-unreached",
+    seen: "the gateway does not know or cannot reach an endpoint",
+    effect: "the other endpoints serve them",
+    next: "add it to the gateway's endpoints, or open the network between the two",
+};
+
+pub(in crate::admin) static ENDPOINT_REJECTS: ProblemKind = ProblemKind {
+    name: "endpoint-rejects",
+    seen: "an endpoint answers most requests with 4xx, unlike the others",
+    effect: "those that go there fail",
+    next: "compare its model and settings with the others (curl http://ENDPOINT/v1/models), or take it out of the pool",
+};
+
+pub(in crate::admin) static REQUESTS_PILED: ProblemKind = ProblemKind {
+    name: "requests-piled",
+    seen: "the configured scorers pile requests up at an endpoint while another one is idle",
+    effect: "they wait longer than another endpoint would take to read their prompts",
+    next: "make cost-scorer the only scorer of the profile (docs/plugins.md)",
+};
+
+pub(in crate::admin) static CACHE_FULL: ProblemKind = ProblemKind {
+    name: "cache-full",
+    seen: "the KV cache of an endpoint stays full",
+    effect: "they wait there, and cached prompts are evicted",
+    next: "add endpoints or cache, or look for clients that reach the server without the gateway",
+};
+
+pub(in crate::admin) static ENDPOINT_SLOW: ProblemKind = ProblemKind {
+    name: "endpoint-slow",
+    seen: "an endpoint is four times slower than the others, or more",
+    effect: "those that go there are slow",
+    next: "look at its GPU, and read the log of the model server: kubectl logs POD",
+};
+
+pub(in crate::admin) static ENDPOINT_RESTARTED: ProblemKind = ProblemKind {
+    name: "endpoint-restarted",
+    seen: "an endpoint has restarted within the last minute",
+    effect: "those that ran there failed, and its prompts are read anew",
+    next: "unless that was meant, read why the model server ended: kubectl logs --previous POD",
+};
+
+pub(in crate::admin) static ERRORS_RISEN: ProblemKind = ProblemKind {
+    name: "errors-risen",
+    seen: "more requests end in 4xx or 5xx than usual",
+    effect: "clients get errors",
+    next: "eppctl explain shows the picker's refusals; for the rest read the log of a model server: kubectl logs POD",
+};
+
+pub(in crate::admin) static TRAFFIC_STOPPED: ProblemKind = ProblemKind {
+    name: "traffic-stopped",
+    seen: "no request has come for a minute, where there were many",
+    effect: "none if clients have stopped; else they fail, or pass without a pick",
+    next: "send a request through the gateway, and read its log",
+};
+
+pub(in crate::admin) static CUT_OFF: ProblemKind = ProblemKind {
+    name: "cut-off",
+    seen: "this replica reaches none of the others",
+    effect: "it picks from the index that it has, and learns nothing from the others",
+    next: "check the network to the port of --cluster-listen, and whether the others run: kubectl get pods",
+};
+
+pub(in crate::admin) static CONFIGURATIONS_DIFFER: ProblemKind = ProblemKind {
+    name: "configurations-differ",
+    seen: "replicas have different configurations",
+    effect: "where they go depends on the replica that picks",
+    next: "give all replicas the same configuration and restart them, or let the roll-out finish",
+};
+
+/// Every kind, the most urgent first, and causes before what follows from them.
+pub(in crate::admin) static ALL: [&ProblemKind; 41] = [
     &NOT_READY,
     &POOL_EMPTY,
     &NONE_READY,
+    &GATEWAY_TLS,
+    &GATEWAY_PROTOCOL,
     &BOUND_REACHED,
+    &PICKS_IGNORED,
+    &ENDPOINT_HANGS,
+    &ENDPOINTS_FAILING,
+    &ENDPOINT_REJECTS,
+    &ENDPOINT_UNREACHED,
+    &BODIES_MISSING,
+    &REQUESTS_PILED,
+    &CACHE_FULL,
+    &ENDPOINT_SLOW,
+    &ENDPOINT_RESTARTED,
+    &ERRORS_RISEN,
+    &TRAFFIC_STOPPED,
     &LIST_REFUSED,
     &API_SILENT,
     &RIGHT_MISSING,
     &ENDPOINTS_UNREADY,
-    &ENDPOINTS_FAILING,
     &LOADS_UNKNOWN,
     &SCRAPES_IN_TURN,
-    &OUTSIDE,
-    &NO_LEADER,
     &LOG_MISPLACED,
     &LOG_STOPPED,
-    &REPLICA_SILENT,
-    &REPLICAS_MISSING,
-    &ADDRESS_SILENT,
     &REPLICA_REFUSED,
+    &CUT_OFF,
+    &REPLICA_SILENT,
+    &ADDRESS_SILENT,
+    &OUTSIDE,
+    &REPLICAS_MISSING,
+    &NO_LEADER,
     &LAST_MAJORITY,
+    &CONFIGURATIONS_DIFFER,
     &DIGESTS_DIFFER,
     &LAGGING,
     &ALONE,
     &OBJECTIVE_UNKNOWN,
     &SERIES_MERGED,
     &ACTOR_RESTARTED,
+];
+
+/// Causes, and the kinds that follow from each of them.
+pub(super) static CONSEQUENCES: [(&[&ProblemKind], &[&ProblemKind]); 5] = [
+    (
+        &[
+            &POOL_EMPTY,
+            &NONE_READY,
+            &BOUND_REACHED,
+            &ENDPOINT_HANGS,
+            &ENDPOINTS_FAILING,
+            &ENDPOINT_REJECTS,
+        ],
+        &[&ERRORS_RISEN],
+    ),
+    (&[&NOT_READY, &GATEWAY_TLS, &GATEWAY_PROTOCOL], &[&TRAFFIC_STOPPED]),
+    (&[&PICKS_IGNORED], &[&ENDPOINT_UNREACHED, &REQUESTS_PILED]),
+    (
+        &[
+            &LOG_MISPLACED,
+            &REPLICA_REFUSED,
+            &CUT_OFF,
+            &REPLICA_SILENT,
+            &ADDRESS_SILENT,
+            &OUTSIDE,
+            &REPLICAS_MISSING,
+        ],
+        &[
+            &CUT_OFF,
+            &REPLICA_SILENT,
+            &ADDRESS_SILENT,
+            &OUTSIDE,
+            &REPLICAS_MISSING,
+            &NO_LEADER,
+            &LAST_MAJORITY,
+        ],
+    ),
+    (&[&LOG_STOPPED], &[&LAGGING]),
 ];

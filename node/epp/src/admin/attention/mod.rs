@@ -6,6 +6,8 @@ mod pool;
 
 mod cluster;
 
+use std::collections::BTreeMap;
+
 use convoy_proto::admin::{ActorStatus, BoundStatus, ProblemStatus, StatusReport};
 
 use crate::pool::UnheardReason;
@@ -13,10 +15,12 @@ use crate::pool::UnheardReason;
 pub(super) use kinds::ProblemKind;
 
 /// A problem of some kind, as a sentence that names what it is about.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) kind: &'static ProblemKind,
     pub(super) what: String,
+    /// The replicas or endpoints that it concerns; empty if it concerns all.
+    pub(super) about: Vec<String>,
 }
 
 /// What problems follow from and a status does not show.
@@ -40,11 +44,17 @@ pub(super) struct Facts {
     pub(super) scrapes_max: Option<usize>,
     /// Label sets that the metrics page shows together with others.
     pub(super) merged: u64,
+    /// What the last requests show.
+    pub(super) of_traffic: Vec<Problem>,
+    /// Other replicas that cannot keep their log, and why.
+    pub(super) log_troubles: Vec<(String, String)>,
+    /// The digest of each replica's configuration, by its name.
+    pub(super) configurations: BTreeMap<String, u64>,
 }
 
-/// Lists the problems, the most urgent first; none if all is well.
+/// Lists the problems, the most urgent first.
 pub(super) fn problems(status: &StatusReport, facts: &Facts) -> Vec<Problem> {
-    let mut found = Vec::new();
+    let mut found = facts.of_traffic.clone();
     if !status.ready {
         found.push(
             kinds::NOT_READY.problem("this replica is not ready: it is starting or stopping"),
@@ -82,20 +92,51 @@ fn reached(BoundStatus { name, used, max, flag, .. }: &BoundStatus) -> Option<Pr
     })
 }
 
+/// Sentences under one entry. A large pool can have a thousand.
+const CONSEQUENCES_MAX: usize = 8;
+
+/// One entry for each cause among `problems`, which are in order, with what follows from it.
+pub(super) fn entries(problems: Vec<Problem>, in_kubernetes: bool) -> Vec<ProblemStatus> {
+    let mut causes: Vec<(Problem, Vec<String>)> = Vec::new();
+    for problem in problems {
+        match causes.iter_mut().find(|(cause, _)| cause.explains(&problem)) {
+            Some((_, consequences)) => consequences.push(problem.what),
+            None => causes.push((problem, Vec::new())),
+        }
+    }
+    let entry = |(Problem { kind, what, .. }, mut consequences): (Problem, Vec<String>)| {
+        if let more @ 1.. = consequences.len().saturating_sub(CONSEQUENCES_MAX) {
+            consequences.truncate(CONSEQUENCES_MAX);
+            consequences.push(format!("{more} more"));
+        }
+        let anywhere = kind.next.split(": kubectl").next().filter(|_| !in_kubernetes);
+        let [kind, effect, next] =
+            [kind.name, kind.effect, anywhere.unwrap_or(kind.next)].map(str::to_owned);
+        ProblemStatus { kind, what, effect, next, consequences }
+    };
+    causes.into_iter().map(entry).collect()
+}
+
 impl ProblemKind {
-    fn problem(&'static self, what: impl Into<String>) -> Problem {
-        Problem { kind: self, what: what.into() }
+    pub(super) fn problem(&'static self, what: impl Into<String>) -> Problem {
+        Problem { kind: self, what: what.into(), about: Vec::new() }
     }
 }
 
-impl From<Problem> for ProblemStatus {
-    fn from(Problem { kind, what }: Problem) -> Self {
-        Self {
-            kind: kind.name.to_owned(),
-            what,
-            effect: kind.effect.to_owned(),
-            next: kind.next.to_owned(),
+impl Problem {
+    pub(super) fn about(self, names: impl IntoIterator<Item = String>) -> Self {
+        Self { about: names.into_iter().collect(), ..self }
+    }
+
+    /// Whether `other` follows from this one, or is the same at another replica or endpoint.
+    fn explains(&self, other: &Self) -> bool {
+        if self.kind == other.kind {
+            return !self.about.is_empty();
         }
+        let mut rules = kinds::CONSEQUENCES.iter();
+        let follows =
+            rules.any(|(causes, then)| causes.contains(&self.kind) && then.contains(&other.kind));
+        follows && (self.about.is_empty() || other.about.iter().all(|one| self.about.contains(one)))
     }
 }
 

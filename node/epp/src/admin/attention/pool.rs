@@ -46,19 +46,17 @@ fn endpoints(endpoints: &[EndpointStatus], requests_wait: bool, found: &mut Vec<
         let what = format!("{} not ready, and not picked", several(unready.len(), first));
         found.push(kinds::ENDPOINTS_UNREADY.problem(what));
     }
-    let failing: Vec<_> = endpoints.iter().filter(|endpoint| fails(endpoint)).collect();
-    if let Some(first) = failing.first() {
-        let how = match first.set_aside {
-            Some(SetAsideReason::Gone) => "gone: connections are refused",
-            Some(SetAsideReason::Failing | SetAsideReason::Asleep) | None => "failing requests",
-        };
-        let what = format!("{} {how}", several(failing.len(), first));
-        found.push(kinds::ENDPOINTS_FAILING.problem(what));
-    }
+    found.extend(endpoints.iter().filter(|endpoint| is_gone(endpoint)).map(
+        |EndpointStatus { address, .. }| {
+            let what = format!("{address} is gone: connections are refused");
+            kinds::ENDPOINTS_FAILING.problem(what).about([address.to_string()])
+        },
+    ));
     let is_unknown = |endpoint: &&EndpointStatus| {
         let EndpointStatus { waiting, running, kv_used, .. } = endpoint;
         let is_unknown = waiting.is_none() && running.is_none() && kv_used.is_none();
-        endpoint.ready && is_unknown && !fails(endpoint)
+        let hangs = endpoint.problem.as_deref() == Some(kinds::ENDPOINT_HANGS.name);
+        endpoint.ready && is_unknown && !is_gone(endpoint) && !hangs
     };
     let unknown: Vec<_> = endpoints.iter().filter(is_unknown).collect();
     if let Some(first) = unknown.first() {
@@ -68,11 +66,8 @@ fn endpoints(endpoints: &[EndpointStatus], requests_wait: bool, found: &mut Vec<
     }
 }
 
-/// One or two requests fail now and then.
-const FAILURES_MIN: u8 = 3;
-
-fn fails(endpoint: &EndpointStatus) -> bool {
-    endpoint.set_aside == Some(SetAsideReason::Gone) || FAILURES_MIN <= endpoint.failures
+fn is_gone(endpoint: &EndpointStatus) -> bool {
+    endpoint.set_aside == Some(SetAsideReason::Gone)
 }
 
 /// Names one endpoint by its address, several by their number and the first address.

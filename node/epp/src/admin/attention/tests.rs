@@ -7,7 +7,7 @@ use convoy_proto::admin::{
     StatusReport,
 };
 
-use super::{Facts, ProblemKind, kinds, problems};
+use super::{Facts, ProblemKind, entries, kinds, problems};
 use crate::pool::UnheardReason;
 
 fn endpoint(number: u8) -> EndpointStatus {
@@ -23,6 +23,8 @@ fn endpoint(number: u8) -> EndpointStatus {
         in_flight: 0,
         set_aside: None,
         failures: 0,
+        traffic: <_>::default(),
+        problem: None,
     }
 }
 
@@ -56,6 +58,8 @@ fn well() -> StatusReport {
         ready: true,
         attention: Vec::new(),
         problems: Vec::new(),
+        blind_spots: Vec::new(),
+        traffic: <_>::default(),
         bounds: vec![bound],
         members: Vec::new(),
         cluster,
@@ -80,7 +84,7 @@ fn with_replicas(status: &mut StatusReport, declared: u16, replicas: &[ReplicaSt
     status.cluster.replicas = replicas.to_vec();
 }
 
-const POOL: [Row; 14] = [
+const POOL: [Row; 13] = [
     (
         |s, _| s.ready = false,
         &kinds::NOT_READY,
@@ -133,11 +137,6 @@ const POOL: [Row; 14] = [
         "10.0.0.2:80 is gone: connections are refused",
     ),
     (
-        |s, _| s.endpoints.iter_mut().skip(1).for_each(|endpoint| endpoint.failures = 3),
-        &kinds::ENDPOINTS_FAILING,
-        "2 endpoints, 10.0.0.2:80 among them, are failing requests",
-    ),
-    (
         |s, _| s.endpoints.iter_mut().skip(1).for_each(lose_load),
         &kinds::LOADS_UNKNOWN,
         "2 endpoints, 10.0.0.2:80 among them, are of unknown load, and picked last: check the metrics page",
@@ -159,7 +158,15 @@ const POOL: [Row; 14] = [
     ),
 ];
 
-const CLUSTER: [Row; 13] = [
+const CLUSTER: [Row; 15] = [
+    (|s, _| s.cluster.declared = 3, &kinds::CUT_OFF, "this replica reaches none of the others"),
+    (
+        |_, facts| {
+            facts.configurations = [("a".into(), 1), ("b".into(), 2), ("c".into(), 1)].into()
+        },
+        &kinds::CONFIGURATIONS_DIFFER,
+        "the configuration of b differs from that of a, c",
+    ),
     (
         |s, _| s.cluster.role = Role::Outside,
         &kinds::OUTSIDE,
@@ -243,7 +250,10 @@ fn each_problem_is_shown_as_what_it_is() {
 fn every_kind_of_problem_is_provoked() {
     let provoked: BTreeSet<_> =
         POOL.into_iter().chain(CLUSTER).map(|(_, kind, _)| kind.name).collect();
-    assert_eq!(provoked, kinds::ALL.into_iter().map(|kind| kind.name).collect());
+    let of_traffic = include_str!("../traffic/tests.rs");
+    for ProblemKind { name, .. } in kinds::ALL {
+        assert!(provoked.contains(name) || of_traffic.contains(&format!("\"{name}")), "{name}");
+    }
 }
 
 #[test]
@@ -271,8 +281,8 @@ fn two_of_three_declared_replicas_are_a_problem_from_the_start() {
     let facts = Facts { silent: vec![("c:9010".to_owned(), why)], ..Facts::default() };
     let found: Vec<_> = problems(&status, &facts).into_iter().map(|found| found.what).collect();
     let said = [
-        "2 of 3 declared replicas take part in the cluster",
         "c:9010 in --cluster-peers leads to no other replica: its certificate has expired",
+        "2 of 3 declared replicas take part in the cluster",
         "if one more replica fails, there may be no leader until one is back",
     ];
     assert_eq!(found, said);
@@ -297,6 +307,48 @@ fn the_most_urgent_problem_comes_first() {
     status.endpoints.clear();
     let found: Vec<_> = problems(&status, &Facts::default()).into_iter().collect();
     assert_eq!(found[0].kind, &kinds::POOL_EMPTY);
+}
+
+/// The entries where replica c does not respond, each with the number of its consequences.
+fn without_c(mut facts: Facts) -> Vec<(String, usize)> {
+    let mut status = well();
+    let gone = ReplicaStatus { address: Some("c:9010".into()), ..voter("c", false, "0") };
+    with_replicas(&mut status, 3, &[voter("a", true, "0"), voter("b", true, "0"), gone]);
+    facts.silent.push(("c:9010".into(), "no answer".into()));
+    let found = entries(problems(&status, &facts), false).into_iter();
+    found.map(|entry| (entry.what, entry.consequences.len())).collect()
+}
+
+#[test]
+fn a_missing_replica_is_one_entry_that_names_the_cause() {
+    assert_eq!(
+        without_c(Facts::default()),
+        [("replica c does not respond at c:9010: no answer".into(), 3)]
+    );
+    let refusals = ["c", "c:9010"].map(|peer| (peer.into(), "expired".into())).into();
+    assert_eq!(
+        without_c(Facts { refusals, ..Facts::default() }),
+        [("no link with the replica c: expired".into(), 3)]
+    );
+    let log_troubles = vec![("c".into(), "no space".into())];
+    assert_eq!(
+        without_c(Facts { log_troubles, ..Facts::default() }),
+        [("replica c says: no space".into(), 4)]
+    );
+}
+
+#[test]
+fn the_problem_of_one_replica_does_not_hide_that_of_another() {
+    let log_troubles = vec![("b".into(), "no space".into())];
+    assert_eq!(without_c(Facts { log_troubles, ..Facts::default() }).len(), 2);
+}
+
+#[test]
+fn only_remedies_in_kubernetes_name_kubectl() {
+    for kind in kinds::ALL {
+        let next = |in_kubernetes| entries(vec![kind.problem("")], in_kubernetes).remove(0).next;
+        assert!(!next(false).contains("kubectl") && next(true) == kind.next, "{}", kind.name);
+    }
 }
 
 /// The last lines of the page before the table.

@@ -83,19 +83,31 @@ function showStatus(s) {
   $("summary").textContent =
     `Up ${span(s.uptime_s * 1000)}, version ${s.version}. The index holds ${count(s.index.blocks)} blocks of ` +
     `prompts, ${count(s.index.memberships)} times on all servers together, in ${size(s.index.bytes)}.`;
-  const problem = ({ what, effect, next }) => make("li", named(what), make("p", `For requests: ${effect}. Next: `, make("code", next)));
-  $("attention").replaceChildren(...s.problems.map(problem));
-  $("attention").hidden = s.attention.length === 0;
+  $("summary").append(...s.blind_spots.map((what) => ` Not seen: ${what}.`));
+  const problem = ({ what, effect, next, consequences }) => {
+    const also = consequences.map((what) => make("p", `Also: ${named(what)}`));
+    return make("li", named(what), make("p", `For requests: ${effect}. Next: `, make("code", next)), ...also);
+  };
+  $("attention").replaceChildren(...s.problems.map(problem), ...problemsOfOthers(s).map((what) => make("li", named(what))));
+  $("attention").hidden = !$("attention").hasChildNodes();
   showReplicas(s);
-  showEndpoints(s.endpoints);
+  showEndpoints(s.endpoints, s.traffic);
+}
+
+/** Problems that only other replicas see. */
+function problemsOfOthers(s) {
+  const isOwn = (what, kind) => s.problems.some((own) => own.kind === kind || [own.what, ...own.consequences].includes(what));
+  return s.members.flatMap(({ replica, attention, kinds }) =>
+    attention.filter((what, at) => !isOwn(what, kinds[at])).map((what) => `${replica} says: ${what}`),
+  );
 }
 
 /** The status in a few words, and its severity. */
 function verdict(s) {
   if (!s.ready) return ["Not ready", "bad"];
   if (!s.endpoints.some((endpoint) => endpoint.ready)) return ["Requests are refused", "bad"];
-  const things = s.attention.length;
-  if (things === 0) return ["All is well", "good"];
+  const things = s.attention.length + problemsOfOthers(s).length;
+  if (things === 0) return ["No problem found", "good"];
   return [things === 1 ? "One thing to look at" : `${things} things to look at`, "warn"];
 }
 
@@ -129,8 +141,9 @@ function showReplicas(s) {
 
 let showsAll = false;
 
-function showEndpoints(endpoints) {
-  const busy = ({ waiting, running, in_flight }) => 1000 * (waiting ?? 0) + Math.max(running ?? 0, in_flight);
+function showEndpoints(endpoints, pool) {
+  const busy = ({ waiting, running, in_flight, problem, set_aside }) =>
+    (problem || set_aside ? 1e9 : 0) + 1000 * (waiting ?? 0) + Math.max(running ?? 0, in_flight);
   const many = endpoints.length > ENDPOINTS_SHOWN;
   const shown = many && !showsAll ? [...endpoints].sort((a, b) => busy(b) - busy(a)).slice(0, ENDPOINTS_SHOWN) : endpoints;
   const ready = endpoints.filter((endpoint) => endpoint.ready && !endpoint.set_aside).length;
@@ -151,6 +164,16 @@ function showEndpoints(endpoints) {
     ["owner", "", (endpoint) => known(endpoint.owner)],
   ];
   fill($("endpoints"), columns, shown, (endpoint) => !endpoint.ready || endpoint.set_aside);
+  const figures = [
+    ["last 20 seconds", "", ({ name, problem }) => make("span", name, problem ? make("b.bad", ` ${problem}`) : null)],
+    ["requests", ".number", ({ traffic }) => count(traffic.requests)],
+    ["errors", ".number", ({ traffic }) => count(traffic.errors)],
+    ["bypassed", ".number", ({ traffic }) => count(traffic.bypassed)],
+    ["first token", ".number", ({ traffic }) => span(traffic.first_token_ms)],
+    ["tokens a second", ".number", ({ traffic }) => known(traffic.tokens_per_s?.toFixed(0))],
+    ["cached", ".number", ({ traffic }) => percent(traffic.cached)],
+  ];
+  fill($("traffic"), figures, [{ name: "the pool", traffic: pool }, ...shown]);
 }
 
 /** An endpoint on the map: the fuller its cache the darker, of another colour if requests wait. */

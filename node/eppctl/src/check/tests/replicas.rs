@@ -26,6 +26,7 @@ fn status() -> String {
         what: what.to_owned(),
         effect: String::new(),
         next: next.to_owned(),
+        consequences: Vec::new(),
     };
     let problems = [
         problem("no endpoint is ready", "kubectl get pods"),
@@ -39,6 +40,8 @@ fn status() -> String {
         ready: true,
         attention: problems.iter().map(|problem| problem.what.clone()).collect(),
         problems: problems.into(),
+        blind_spots: Vec::new(),
+        traffic: <_>::default(),
         bounds: Vec::new(),
         members: Vec::new(),
         cluster: ClusterStatus::default(),

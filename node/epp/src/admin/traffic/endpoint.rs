@@ -1,0 +1,231 @@
+//! What is wrong with one endpoint, by comparison with the others and with its own past.
+
+use std::sync::Arc;
+
+use convoy_picking::endpoints::{
+    AnswerSum, EndpointTrouble, LATE_STEPS, Load, Member, PoolEndpoint,
+};
+
+use super::sums::{CASES_MIN, TrafficSums, expected, is_unusual};
+use crate::admin::attention::{Problem, ProblemKind, kinds};
+
+/// Looks in a row that make a state more than a moment.
+const LASTING_LOOKS: u32 = 3;
+
+/// A restart is told for a minute.
+const RESTART_LOOKS: u32 = 15;
+
+/// An endpoint with a problem loses its requests, and with them the evidence. So the problem stays until it has given
+/// [`RECOVERY_ANSWERS`] in one window, or for two minutes.
+const LINGER_LOOKS: u32 = 30;
+const RECOVERY_ANSWERS: u64 = 5;
+
+/// Engines keep a few per cent of their cache free, and make requests wait for the rest.
+const FULL_RATIO: f64 = 0.95;
+
+/// Slow is four times slower: GPUs of different generations differ by less.
+const SLOW_STEPS: usize = 2;
+const SLOW_FACTOR: f64 = 4.0;
+
+/// Fewer tokens say little of a speed.
+const TOKENS_MIN: u64 = 64;
+
+/// What is kept of one incarnation of an endpoint.
+#[derive(Debug)]
+pub(super) struct EndpointHistory {
+    endpoint: Arc<PoolEndpoint>,
+    counted: TrafficSums,
+    /// What changes on the metrics page of an engine that works.
+    progress: Option<[Option<f64>; 2]>,
+    /// Looks in a row in which it was so.
+    stalled_looks: u32,
+    full_looks: u32,
+    piled_looks: u32,
+    /// Looks for which these are still told.
+    restart_looks: u32,
+    lingering: Option<(Problem, u32)>,
+}
+
+/// The other endpoints of the pool.
+pub(super) struct EndpointPeers {
+    pub(super) sums: TrafficSums,
+    /// One is idle, and the scorers may be why.
+    pub(super) has_idle: bool,
+}
+
+/// A kind of problem, and the rest of a sentence that begins with the endpoint.
+type EndpointVerdict = Option<(&'static ProblemKind, String)>;
+
+impl EndpointHistory {
+    pub(super) fn new(member: &Member) -> Self {
+        Self {
+            endpoint: Arc::clone(&member.endpoint),
+            counted: TrafficSums::default(),
+            progress: None,
+            stalled_looks: 0,
+            full_looks: 0,
+            piled_looks: 0,
+            restart_looks: 0,
+            lingering: None,
+        }
+    }
+
+    /// Forgets everything if another engine has the address, and says so.
+    pub(super) fn begins_anew(&mut self, member: &Member) -> bool {
+        if self.endpoint.in_flight.same(&member.endpoint.in_flight) {
+            return false;
+        }
+        let has_restarted = self.endpoint.key == member.endpoint.key && self.progress.is_some();
+        *self = Self {
+            restart_looks: if has_restarted { RESTART_LOOKS } else { 0 },
+            ..Self::new(member)
+        };
+        true
+    }
+
+    /// Returns what this replica has counted since the last look.
+    pub(super) fn record(&mut self, member: &Member) -> TrafficSums {
+        let in_flight = &member.endpoint.in_flight;
+        let counted = TrafficSums::of_endpoint(in_flight);
+        let added = counted.minus(&self.counted);
+        let progress = load(member).map(|load| [load.kv_used_ratio, load.lifetime_tokens]);
+        // Behind a gateway that shows no responses, every request seems abandoned.
+        let is_abandoned = 0 < added.of(AnswerSum::Abandoned) && 0 < counted.responses();
+        let is_awaited = 0 < in_flight.under_way().requests || is_abandoned;
+        // An answer that is not streamed may take minutes, but its engine shows that it works.
+        let stands_still =
+            progress.is_some_and(|shown| shown != [None; 2]) && progress == self.progress;
+        let is_silent =
+            added.responses() + added.of(AnswerSum::OutputTokens) + added.of(AnswerSum::Bypassed)
+                == 0;
+        count(&mut self.stalled_looks, is_awaited && is_silent && stands_still);
+        (self.counted, self.progress) = (counted, progress);
+        added
+    }
+
+    /// The most telling problem of the endpoint, whose window is `own`.
+    pub(super) fn judge(
+        &mut self,
+        member: &Member,
+        own: &TrafficSums,
+        peers: &EndpointPeers,
+    ) -> Option<Problem> {
+        let address = member.endpoint.key.address;
+        let named = |(kind, what): (&'static ProblemKind, String)| {
+            kind.problem(format!("{address} {what}")).about([address.to_string()])
+        };
+        let crowded = self.crowded(member, peers.has_idle);
+        // Where requests wait, that is why they are slow.
+        let slow = || slow(own, &peers.sums).filter(|_| crowded.is_none());
+        let found = self.hanging().or_else(|| failing(member, own, &peers.sums)).or_else(slow);
+        let has_recovered = RECOVERY_ANSWERS <= own.of(AnswerSum::Answered);
+        let earlier = self.lingering.take().filter(|_| !has_recovered);
+        let earlier = earlier.and_then(|(problem, left)| Some((problem, left.checked_sub(1)?)));
+        self.lingering = found.map(|found| (named(found), LINGER_LOOKS)).or(earlier);
+        let restarted = (0 < self.restart_looks)
+            .then(|| (&kinds::ENDPOINT_RESTARTED, "has restarted, and lost its cache".to_owned()));
+        self.restart_looks = self.restart_looks.saturating_sub(1);
+        let lingering = self.lingering.as_ref().map(|(problem, _)| problem.clone());
+        lingering.or_else(|| crowded.or(restarted).map(named))
+    }
+
+    fn hanging(&self) -> EndpointVerdict {
+        let what = "hangs: it has requests, and neither answers nor computes";
+        (LASTING_LOOKS <= self.stalled_looks).then(|| (&kinds::ENDPOINT_HANGS, what.to_owned()))
+    }
+
+    fn crowded(&mut self, member: &Member, has_idle_peer: bool) -> EndpointVerdict {
+        let load = load(member)?;
+        let (used, waiting) =
+            (load.kv_used_ratio.unwrap_or(0.0), load.waiting_requests.unwrap_or(0));
+        count(&mut self.full_looks, FULL_RATIO <= used);
+        count(&mut self.piled_looks, has_idle_peer && CASES_MIN <= waiting.into());
+        if LASTING_LOOKS <= self.piled_looks {
+            let what = format!(
+                "has {waiting} requests waiting while another endpoint is idle: the scorers pile them up"
+            );
+            return Some((&kinds::REQUESTS_PILED, what));
+        }
+        let what = || format!("has a full KV cache: {:.0}% are in use", used * 100.0);
+        (LASTING_LOOKS <= self.full_looks).then(|| (&kinds::CACHE_FULL, what()))
+    }
+}
+
+fn failing(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointVerdict {
+    let in_a_row = match member.endpoint.in_flight.health().trouble() {
+        EndpointTrouble::Failing(failures) => CASES_MIN <= failures.into(),
+        EndpointTrouble::None | EndpointTrouble::Gone => false,
+    };
+    let all = own.responses();
+    let stands_out = |sum| is_unusual(own.of(sum), all, expected(peers.of(sum), peers.responses()));
+    let [failed, rejected, bypassed] =
+        [AnswerSum::Failed, AnswerSum::Rejected, AnswerSum::Bypassed].map(|sum| own.of(sum));
+    // A gateway that sends it other endpoints' requests does reach it.
+    if in_a_row && failed < bypassed && own.of(AnswerSum::Substituted) == 0 {
+        let what = "is not reached by the gateway, which sends its requests to other endpoints";
+        return Some((&kinds::ENDPOINT_UNREACHED, what.to_owned()));
+    }
+    if (in_a_row && 0 < failed) || stands_out(AnswerSum::Failed) {
+        let (others, of) = (peers.of(AnswerSum::Failed), peers.responses());
+        let what =
+            format!("is failing requests: {failed} of its last {all}, the others {others} of {of}");
+        return Some((&kinds::ENDPOINTS_FAILING, what));
+    }
+    // Answers count for the endpoint that writes them, so one that only reads prompts has none.
+    if in_a_row
+        && all + bypassed + own.of(AnswerSum::Abandoned) == 0
+        && 0 < peers.of(AnswerSum::Failed)
+    {
+        return Some((&kinds::ENDPOINTS_FAILING, "is failing requests".to_owned()));
+    }
+    // The wrong requests of one client may all go to one endpoint, beside right ones.
+    (all < 2 * rejected && stands_out(AnswerSum::Rejected)).then(|| {
+        let what = match own.of(AnswerSum::NotFound) {
+            missing if rejected < 2 * missing => format!(
+                "seems to serve another model: it answers {missing} of {all} requests with 404"
+            ),
+            _ => format!("answers {rejected} of {all} requests with 4xx, unlike the others"),
+        };
+        (&kinds::ENDPOINT_REJECTS, what)
+    })
+}
+
+fn slow(own: &TrafficSums, peers: &TrafficSums) -> EndpointVerdict {
+    let (here, there) = (own.figures(), peers.figures());
+    let is_late = |step: usize| {
+        let usual = expected(peers.later_than(step - SLOW_STEPS), peers.of(AnswerSum::Answered));
+        is_unusual(own.later_than(step), own.of(AnswerSum::Answered), usual)
+    };
+    if (SLOW_STEPS..LATE_STEPS).any(is_late) {
+        let (here, there) = here.first_token_ms.zip(there.first_token_ms)?;
+        let what = format!("is slow: a first token takes {here} ms, at the others {there} ms");
+        return Some((&kinds::ENDPOINT_SLOW, what));
+    }
+    let (here, there) = here.tokens_per_s.zip(there.tokens_per_s)?;
+    let is_known = |sums: &TrafficSums| {
+        TOKENS_MIN <= sums.of(AnswerSum::OutputTokens) && CASES_MIN <= sums.of(AnswerSum::Answered)
+    };
+    let what = || format!("is slow: it writes {here:.0} tokens a second, the others {there:.0}");
+    (is_known(own) && is_known(peers) && SLOW_FACTOR * here <= there)
+        .then(|| (&kinds::ENDPOINT_SLOW, what()))
+}
+
+/// Whether it could take requests, and has next to none.
+pub(super) fn is_idle(member: &Member) -> bool {
+    let has_room = |load: &Load| {
+        !load.is_asleep
+            && load.waiting_requests == Some(0)
+            && matches!(load.running_requests, Some(0 | 1))
+    };
+    let is_well = member.endpoint.in_flight.health().trouble() == EndpointTrouble::None;
+    member.ready && is_well && load(member).is_some_and(has_room)
+}
+
+/// What the engine said last, however long ago: one that hangs may not say more.
+fn load(member: &Member) -> Option<&Load> {
+    member.sample.as_deref().map(|sample| &sample.load)
+}
+
+fn count(looks: &mut u32, is_so: bool) {
+    *looks = if is_so { looks.saturating_add(1) } else { 0 };
+}

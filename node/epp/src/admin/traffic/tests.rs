@@ -1,0 +1,191 @@
+//! Each trouble of a pool, played look by look, and what passes for none.
+
+use std::sync::Arc;
+
+use convoy_picking::endpoints::{EndpointAnswers, EndpointEvent, InFlight, Load, Sample};
+use convoy_system::clock;
+
+use super::*;
+use crate::{
+    metrics::GatewayFault,
+    prefix::tests::{endpoint, view},
+};
+
+/// Three endpoints, of which the first has the troubles.
+struct JudgedPool {
+    view: View,
+    judge: TrafficJudge,
+    faults: [u64; 6],
+}
+
+impl JudgedPool {
+    fn new() -> Self {
+        let view = view(&[&endpoint("a", 1), &endpoint("b", 2), &endpoint("c", 3)]);
+        let mut pool = Self { view, judge: TrafficJudge::default(), faults: [0; 6] };
+        for at in 0..3 {
+            pool.show(at, 0, 0.1);
+        }
+        assert_eq!(pool.after(5, |pool| pool.answer(0, 20, 50)), "");
+        pool
+    }
+
+    fn at(&self, at: usize) -> &InFlight {
+        &self.view.members[at].endpoint.in_flight
+    }
+
+    fn show(&mut self, at: usize, waiting: u32, used: f64) {
+        let requests = Some(waiting);
+        let load = Load {
+            waiting_requests: requests,
+            running_requests: requests,
+            kv_used_ratio: Some(used),
+            ..Load::default()
+        };
+        self.view.members[at].sample = Some(Arc::new(Sample::new(load, clock::now())));
+    }
+
+    fn sent(&self, at: usize, count: u64) -> &EndpointAnswers {
+        self.at(at).answers().add(AnswerSum::Sent, count);
+        self.at(at).answers()
+    }
+
+    fn answer(&self, at: usize, count: u64, after_ms: u64) {
+        for _ in 0..count {
+            self.sent(at, 1).began(Duration::from_millis(after_ms));
+            self.at(at).answers().wrote(50, Duration::from_secs(1));
+        }
+    }
+
+    fn fail(&self, at: usize, how: AnswerSum) {
+        self.sent(at, 1).add(how, 1);
+        self.at(at).health().learn(EndpointEvent::Failed, clock::now(), 0);
+    }
+
+    /// The kinds that a look finds.
+    fn look(&mut self) -> String {
+        let window = self.judge.record(&self.view, TrafficSums(self.faults.into()));
+        let found = self.judge.judge(&self.view, &window, true);
+        let all = found.of_endpoints.values().chain(&found.of_gateways);
+        all.map(|problem| problem.kind.name).collect::<Vec<_>>().join(" ")
+    }
+
+    /// The same after so many looks, before each of which `happens` does, and the other endpoints answer well.
+    fn after(&mut self, looks: usize, mut happens: impl FnMut(&mut Self)) -> String {
+        let mut found = String::new();
+        for _ in 0..looks {
+            happens(self);
+            self.answer(1, 20, 50);
+            self.answer(2, 20, 50);
+            found = self.look();
+        }
+        found
+    }
+}
+
+#[track_caller]
+fn check(expected: &str, happens: impl FnMut(&mut JudgedPool)) {
+    assert_eq!(JudgedPool::new().after(WINDOW_LOOKS, happens), expected);
+}
+
+#[test]
+fn each_trouble_of_an_endpoint_is_named_within_one_window() {
+    check("endpoints-failing", |pool| pool.fail(0, AnswerSum::Failed));
+    check("endpoints-failing", |pool| {
+        pool.answer(0, 8, 50);
+        pool.sent(0, 2).add(AnswerSum::Failed, 2);
+    });
+    check("endpoint-unreached", |pool| pool.fail(0, AnswerSum::Bypassed));
+    check("endpoint-rejects errors-risen", |pool| pool.sent(0, 20).add(AnswerSum::Rejected, 20));
+    check("endpoint-hangs", |pool| pool.at(0).started(1, 100));
+    check("cache-full", |pool| pool.show(0, 0, 0.99));
+    check("requests-piled", |pool| pool.show(0, 9, 0.5));
+    check("endpoint-slow", |pool| {
+        pool.answer(0, 18, 50);
+        pool.answer(0, 2, 7000);
+    });
+    check("endpoint-slow", |pool| {
+        pool.answer(0, 1, 50);
+        pool.at(0).reading().answered(50, Duration::from_secs(20));
+    });
+}
+
+#[test]
+fn each_trouble_of_a_gateway_is_named_within_one_window() {
+    let faults = [
+        (GatewayFault::NoTls, "gateway-tls"),
+        (GatewayFault::NoHttp2, "gateway-protocol"),
+        (GatewayFault::NoBody, "bodies-missing"),
+        (GatewayFault::UnknownObjective, "objective-unknown"),
+        (GatewayFault::Refused, "errors-risen"),
+    ];
+    for (fault, kind) in faults {
+        check(kind, |pool| pool.faults[fault as usize] += 10);
+    }
+    check("picks-ignored", |pool| {
+        for at in (0..3).cycle().take(24) {
+            pool.fail(at, AnswerSum::Bypassed);
+            pool.at(at).answers().add(AnswerSum::Substituted, 1);
+        }
+    });
+}
+
+#[test]
+fn an_engine_that_works_on_a_long_answer_does_not_hang() {
+    let mut used = 0.1;
+    check("", |pool| {
+        used += 0.01;
+        pool.at(0).started(1, 100);
+        pool.show(0, 0, used);
+    });
+}
+
+#[test]
+fn a_problem_outlasts_its_requests_until_the_endpoint_answers_well() {
+    let mut pool = JudgedPool::new();
+    pool.after(5, |pool| pool.answer(0, 2, 7000));
+    assert_eq!(pool.after(20, |_| {}), "endpoint-slow");
+    assert_eq!(pool.after(1, |pool| pool.answer(0, 5, 50)), "");
+}
+
+#[test]
+fn a_restart_ends_older_problems_and_is_told_for_a_minute() {
+    let mut pool = JudgedPool::new();
+    pool.after(5, |pool| pool.answer(0, 2, 7000));
+    Arc::make_mut(&mut pool.view.members[0].endpoint).in_flight = InFlight::default();
+    assert_eq!(pool.after(15, |_| {}), "endpoint-restarted");
+    assert_eq!(pool.look(), "");
+}
+
+#[test]
+fn silence_is_a_problem_only_after_many_requests() {
+    for (busy_looks, expected) in [(0, ""), (100, "traffic-stopped")] {
+        let mut pool = JudgedPool::new();
+        pool.after(busy_looks, |_| {});
+        assert_eq!([(); 15].map(|()| pool.look())[13..], ["", expected]);
+    }
+}
+
+#[test]
+fn an_hour_of_scattered_errors_and_times_is_no_problem() {
+    let (mut pool, mut random) = (JudgedPool::new(), fastrand::Rng::with_seed(1));
+    for look in 0..900 {
+        for _ in 0..random.usize(..100) {
+            match (random.usize(..3), random.u64(..100)) {
+                (at, 0) => pool.sent(at, 1).add(AnswerSum::Failed, 1),
+                (at, luck) => pool.answer(at, 1, 10_000 / luck),
+            }
+        }
+        assert_eq!(pool.look(), "", "{look}");
+    }
+}
+
+#[test]
+fn no_number_of_another_replica_overflows() {
+    let mut pool = JudgedPool::new();
+    let mut window = pool.judge.record(&pool.view, TrafficSums::default());
+    for sums in window.endpoints.values_mut().chain([&mut window.gateways]) {
+        sums.0 = vec![u64::MAX; 40];
+    }
+    let found = pool.judge.judge(&pool.view, &TrafficWindow::sum([&window, &window]), true);
+    assert_eq!(found.endpoints.len(), 3);
+}
