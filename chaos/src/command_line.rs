@@ -12,6 +12,8 @@ mod simulate;
 
 mod traffic;
 
+mod troubles;
+
 use std::{
     ffi::{OsStr, OsString},
     fmt, fs,
@@ -65,6 +67,11 @@ Usage: cargo chaos COMMAND
       Replays recorded requests in real time through an Envoy of its own, to pickers (without
       TLS) and model servers that run already, and says how they were served.
 
+  troubles [NAME]... [--minutes M]
+      Causes fifteen troubles in turn, or those named, each with Envoy, three replicas and three
+      servers under load, and checks that eppctl status names the cause and nothing else. The last
+      one, none, must leave it silent for M minutes, ten by default.
+
   report [FILE]
       Writes a page of what the last runs found; by default to target/chaos/report.html.
 
@@ -101,6 +108,7 @@ fn command(mut parser: Parser) -> Result<ExitCode, lexopt::Error> {
             "faults" => faults::run(parser),
             "cluster" => cluster::run(parser),
             "traffic" => traffic::run(parser),
+            "troubles" => troubles::run(parser),
             "live" => live::run(parser),
             "report" => write_report(parser),
             other => Err(format!("there is no command {other}").into()),

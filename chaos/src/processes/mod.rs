@@ -14,6 +14,8 @@ mod sockets;
 
 mod violations;
 
+pub mod troubles;
+
 use std::io;
 
 use convoy_tests::{

@@ -146,7 +146,9 @@ fn down(position: usize) -> ProcessesError {
 }
 
 /// Has replicas reach each other through proxies.
-async fn put_proxies(launches: &mut [EppLaunch]) -> Result<Vec<LinkProxy>, ProcessesError> {
+pub(super) async fn put_proxies(
+    launches: &mut [EppLaunch],
+) -> Result<Vec<LinkProxy>, ProcessesError> {
     let mut proxies = Vec::new();
     for (position, launch) in launches.iter().enumerate() {
         let listens = launch.flags.iter().find_map(|flag| flag.strip_prefix("--cluster-listen="));

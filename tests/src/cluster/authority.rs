@@ -27,8 +27,19 @@ impl Authority {
     /// Writes to `directory` a certificate for `name`, its key, and the authority's certificate. Returns their paths in
     /// this order.
     pub fn issue(&self, name: &str, directory: &Path) -> Result<[PathBuf; 3], TestClusterError> {
+        self.issue_until(name, 4096, directory)
+    }
+
+    /// The same with a certificate that expires when `year` begins.
+    pub fn issue_until(
+        &self,
+        name: &str,
+        year: i32,
+        directory: &Path,
+    ) -> Result<[PathBuf; 3], TestClusterError> {
         let key = KeyPair::generate()?;
-        let params = CertificateParams::new(vec![name.to_owned()])?;
+        let mut params = CertificateParams::new(vec![name.to_owned()])?;
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         let files = ["tls.crt", "tls.key", "ca.crt"].map(|file| directory.join(file));
         let write = || -> io::Result<()> {

@@ -1,0 +1,332 @@
+//! Three servers, three replicas and an Envoy with the configuration that is shipped, and how each trouble is caused.
+
+use std::{
+    fs, io,
+    net::SocketAddr,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Arc,
+    time::Duration,
+};
+
+use convoy_tests::{
+    binaries,
+    cluster::{Authority, ClusterLaunch, LinkState, TestCluster, free_address},
+    envoy::{self, EnvoyError},
+    epp::list_endpoints,
+    load::RunningLoad,
+    model_server::{ControlCommand, ModelServer, ModelServers, control::Scope},
+    processes::{ChildProcess, eventually},
+    scratch::ScratchDirectory,
+};
+use serde_json::json;
+use tokio::{net::TcpStream, task::JoinSet};
+
+use crate::processes::{
+    ProcessesError,
+    proxy::{LinkCondition, LinkProxy, PartitionSides},
+    replicas::put_proxies,
+};
+
+const SHIPPED: &str = include_str!("../../../../deploy/envoy/envoy.yaml");
+
+/// The position and the name of the replica that has the troubles.
+const THIRD: usize = 2;
+const THIRD_NAME: &str = "epp-3";
+
+const DISK_BYTES: usize = 64 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TroubleCause {
+    Fails,
+    Slow,
+    Hangs,
+    Unknown,
+    Restarts,
+    FullCache,
+    OtherModel,
+    Missing,
+    CutOff,
+    FullDisk,
+    Expired,
+    OtherScorer,
+    NoTls,
+    IgnoresPicks,
+    NoBodies,
+}
+
+/// The running processes, in the order in which they are dropped.
+pub(super) struct TroubleStage {
+    envoy: Option<ChildProcess>,
+    gateway: SocketAddr,
+    cluster: TestCluster,
+    proxies: Vec<LinkProxy>,
+    authority: Authority,
+    /// Requests that do not pass the gateway.
+    direct: JoinSet<Result<(), String>>,
+    servers: Vec<ModelServers>,
+    addresses: [SocketAddr; 3],
+    directory: ScratchDirectory,
+}
+
+impl TroubleStage {
+    /// Starts everything in good order, with what `cause` will need.
+    pub(super) async fn start(cause: Option<TroubleCause>) -> Result<Self, ProcessesError> {
+        let (directory, authority) = (ScratchDirectory::new("troubles")?, Authority::new()?);
+        let path = directory.path();
+        let (addresses, mut servers) =
+            ([free_address()?, free_address()?, free_address()?], Vec::new());
+        for address in addresses {
+            servers.push(start_server(address, &[], path).await?);
+        }
+        list_endpoints(path, &addresses)?;
+        let flags = vec![
+            format!("--config-file={}", configure(path, "cost-scorer")?.display()),
+            "--ready-after=5s".to_owned(),
+        ];
+        let mut launches = ClusterLaunch {
+            replicas: 3,
+            links: LinkState::Mutual,
+            directory: path.to_owned(),
+            flags,
+        }
+        .each()?;
+        for launch in &launches {
+            authority.issue(&launch.name, &path.join(format!("{}-certificate", launch.name)))?;
+        }
+        let is_cut = cause == Some(TroubleCause::CutOff);
+        let proxies = if is_cut { put_proxies(&mut launches).await? } else { Vec::new() };
+        let mut cluster = TestCluster::of(launches);
+        if cause == Some(TroubleCause::FullDisk) {
+            cluster.set_binary(THIRD, Some(with_small_disk(path)?))?;
+        }
+        cluster.start_missing().await?;
+        cluster.agreed().await?;
+        let (gateway, direct) = (free_address()?, JoinSet::new());
+        let mut stage = Self {
+            envoy: None,
+            gateway,
+            cluster,
+            proxies,
+            authority,
+            direct,
+            servers,
+            addresses,
+            directory,
+        };
+        stage.start_envoy(|_| {}).await?;
+        Ok(stage)
+    }
+
+    /// Ten requests a second: conversations that grow, of which two in three are streamed.
+    pub(super) fn load(&self) -> RunningLoad {
+        let gateway = self.gateway;
+        RunningLoad::start_every(Duration::from_millis(100), 1000, move |number| {
+            let (conversation, turn) = (number / 200 * 25 + number % 25, number % 200 / 25);
+            let prompt = format!("{conversation:07} ").repeat(100 * (turn + 1));
+            ask(gateway, prompt, fastrand::u32(8..32), conversation % 3 != 0)
+        })
+    }
+
+    pub(super) async fn cause(&mut self, cause: TroubleCause) -> Result<(), ProcessesError> {
+        let [.., address] = self.addresses;
+        let (server, path) = (ModelServer { address }, self.directory.path().to_owned());
+        let replace =
+            |from: &'static str, to| move |text: &mut String| *text = text.replacen(from, to, 1);
+        match cause {
+            TroubleCause::Fails => {
+                server.command(&ControlCommand::Error { status: 500, times: None }).await?
+            }
+            TroubleCause::Slow => {
+                self.replace_server(&["--prefill-overhead=1s", "--inter-token-latency=200ms"])
+                    .await?
+            }
+            TroubleCause::Hangs => {
+                server.command(&ControlCommand::Hang { scope: Scope::Inference }).await?
+            }
+            TroubleCause::Unknown => {
+                self.start_envoy(|text| *text = text.replace(&listed(address, ""), "")).await?
+            }
+            TroubleCause::Restarts => server.command(&ControlCommand::RestartEmpty {}).await?,
+            TroubleCause::FullCache => {
+                // Of its 131,072 tokens, for a minute.
+                self.direct.spawn(ask(address, "full".repeat(126_000), 3000, false));
+            }
+            TroubleCause::OtherModel => self.replace_server(&["--model=sim/other"]).await?,
+            TroubleCause::Missing => self.cluster.kill(THIRD)?,
+            TroubleCause::CutOff => {
+                let processes =
+                    (0..3).map(|of| self.cluster.replica(of).map(|it| it.process().id()));
+                let sides = PartitionSides {
+                    processes: processes.collect::<Result<_, _>>()?,
+                    sides: vec![0, 0, 1],
+                };
+                let apart = LinkCondition::Apart(Arc::new(sides));
+                for proxy in &self.proxies {
+                    proxy.set(apart.clone());
+                }
+            }
+            TroubleCause::FullDisk => {
+                let process = self.cluster.replica(THIRD)?.process().id();
+                let file =
+                    format!("/proc/{process}/root{}/{THIRD_NAME}-data/filler", path.display());
+                match fs::write(file, vec![1; DISK_BYTES]) {
+                    Err(full) if full.kind() == io::ErrorKind::StorageFull => {}
+                    written => written?,
+                }
+            }
+            TroubleCause::Expired => {
+                self.authority.issue_until(
+                    THIRD_NAME,
+                    2020,
+                    &path.join(format!("{THIRD_NAME}-certificate")),
+                )?;
+                self.restart_replica().await?;
+            }
+            TroubleCause::OtherScorer => {
+                configure(&path, "prefix-cache-scorer")?;
+                self.restart_replica().await?;
+            }
+            // A socket without conditions is that of all connections.
+            TroubleCause::NoTls => {
+                self.start_envoy(replace(" match: {plain: true}", " match: {}")).await?
+            }
+            TroubleCause::IgnoresPicks => {
+                self.start_envoy(replace("metadata: {key: envoy.lb", "metadata: {key: mistyped"))
+                    .await?
+            }
+            TroubleCause::NoBodies => {
+                self.start_envoy(replace("body_mode: FULL_DUPLEX_STREAMED", "body_mode: NONE"))
+                    .await?
+            }
+        }
+        Ok(())
+    }
+
+    /// The problems with which `eppctl status` begins, for each replica that runs. Servers have names in them.
+    pub(super) fn problems(&self) -> Result<Vec<Vec<String>>, ProcessesError> {
+        let mut all = Vec::new();
+        for admin in self.cluster.running().filter_map(|(_, replica)| replica.ports().admin) {
+            let output = Command::new(binaries::eppctl()?)
+                .args(["status", "--address", &admin.to_string()])
+                .output()?;
+            if !output.status.success() {
+                return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)).into());
+            }
+            let directory = format!("{}/", self.directory.path().display());
+            let mut text = String::from_utf8_lossy(&output.stdout).replace(&directory, "");
+            for (number, address) in (1..).zip(self.addresses) {
+                text = text.replace(&address.to_string(), &format!("server-{number}"));
+            }
+            let first = text.lines().take_while(|line| line.starts_with(['!', ' ']));
+            all.push(first.filter_map(|line| line.strip_prefix("! ")).map(str::to_owned).collect());
+        }
+        Ok(all)
+    }
+
+    async fn replace_server(&mut self, flags: &[&str]) -> Result<(), ProcessesError> {
+        let [.., address] = self.addresses;
+        self.servers.pop();
+        self.servers.push(start_server(address, flags, self.directory.path()).await?);
+        Ok(())
+    }
+
+    async fn restart_replica(&mut self) -> Result<(), ProcessesError> {
+        self.cluster.kill(THIRD)?;
+        self.cluster.start_replica(THIRD).await?;
+        // The replica has other ports.
+        self.start_envoy(|_| {}).await
+    }
+
+    /// Starts Envoy anew, with the addresses of this stage and one `mistake` in its configuration.
+    async fn start_envoy(
+        &mut self,
+        mistake: impl FnOnce(&mut String),
+    ) -> Result<(), ProcessesError> {
+        let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let picker = |address, health: u16| {
+            listed(address, &format!(", health_check_config: {{port_value: {health}}}"))
+        };
+        let ports = self.cluster.running().map(|(_, replica)| replica.ports());
+        let changes = [
+            (socket(([0; 4], 8080).into()), socket(self.gateway)),
+            (
+                picker(local(9002), 9003),
+                ports.map(|it| picker(it.extproc, it.health.port())).collect(),
+            ),
+            (
+                [8000, 8001].map(|port| listed(local(port), "")).concat(),
+                self.addresses.map(|it| listed(it, "")).concat(),
+            ),
+        ];
+        let mut text = SHIPPED.to_owned();
+        for (from, to) in changes {
+            assert!(text.contains(&from), "envoy.yaml has {from}");
+            text = text.replace(&from, &to);
+        }
+        mistake(&mut text);
+        let mut command = Command::new(envoy::binary().map_err(EnvoyError::Fetch)?);
+        command.args(["--config-yaml", &text, "--disable-hot-restart", "--concurrency", "1"]);
+        self.envoy = None;
+        let envoy = ChildProcess::start("envoy", command, self.directory.path())
+            .map_err(EnvoyError::Start)?;
+        let listens = async || TcpStream::connect(self.gateway).await.ok().map(drop);
+        let listens = eventually("Envoy's listener", Duration::from_secs(30), listens).await;
+        listens.map_err(|source| EnvoyError::NotReady { log: envoy.log_tail(5), source })?;
+        self.envoy = Some(envoy);
+        Ok(())
+    }
+}
+
+fn socket(address: SocketAddr) -> String {
+    format!("{{socket_address: {{address: {}, port_value: {}}}}}", address.ip(), address.port())
+}
+
+/// The line of an endpoint in Envoy's configuration.
+fn listed(address: SocketAddr, more: &str) -> String {
+    format!("        - endpoint: {{address: {}{more}}}\n", socket(address))
+}
+
+async fn start_server(
+    address: SocketAddr,
+    more: &[&str],
+    logs: &Path,
+) -> Result<ModelServers, ProcessesError> {
+    let usual = ["--listen", &address.to_string(), "--inter-token-latency=20ms"];
+    Ok(ModelServers::start(&binaries::model_server()?, usual.iter().chain(more), logs).await?)
+}
+
+/// Writes the configuration that replicas start with, and returns its path.
+fn configure(directory: &Path, scorer: &str) -> io::Result<PathBuf> {
+    let (path, endpoints) = (directory.join("epp.yaml"), directory.join("endpoints.yaml"));
+    let configuration = json!({
+        "apiVersion": "llm-d.ai/v1alpha1",
+        "kind": "EndpointPickerConfig",
+        "plugins": [{"type": "file-discovery", "parameters": {"path": endpoints}}, {"type": scorer}],
+        "schedulingProfiles": [{"name": "default", "plugins": [{"pluginRef": scorer}]}],
+        "dataLayer": {"discovery": {"pluginRef": "file-discovery"}},
+    });
+    fs::write(&path, configuration.to_string()).map(|()| path)
+}
+
+/// Writes a program that runs `epp` with a small file system of its own for its data, which ends with it.
+fn with_small_disk(directory: &Path) -> Result<PathBuf, ProcessesError> {
+    let (program, data) =
+        (directory.join("small-disk"), directory.join(format!("{THIRD_NAME}-data")));
+    fs::create_dir(&data)?;
+    let inner = format!(r#"mount -t tmpfs -o size={DISK_BYTES} tmpfs "$0" && exec "$@""#);
+    let paths = format!("'{}' '{}'", data.display(), binaries::epp()?.display());
+    fs::write(&program, format!("#!/bin/sh\nexec unshare -Urm sh -c '{inner}' {paths} \"$@\"\n"))?;
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
+    Ok(program)
+}
+
+async fn ask(address: SocketAddr, prompt: String, tokens: u32, stream: bool) -> Result<(), String> {
+    let body =
+        json!({"model": "sim/llama", "prompt": prompt, "max_tokens": tokens, "stream": stream});
+    let answer =
+        ModelServer { address }.ask(http::Method::POST, "/v1/completions", body.to_string()).await;
+    let status = answer.map_err(|error| error.to_string())?.status;
+    if status.is_success() { Ok(()) } else { Err(status.to_string()) }
+}
