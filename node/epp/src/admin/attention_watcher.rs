@@ -28,6 +28,9 @@ use crate::supervision::{ChildSpec, Policy};
 /// Looks of a replica that starts, whose problems are over in a moment.
 const STARTING_LOOKS: u64 = 3;
 
+/// An election, or a probe that a busy replica answers late, is over within so many looks and needs nobody.
+const GRACE_LOOKS: u8 = 2;
+
 /// One gauge for each kind. Clones share them.
 #[derive(Clone, Debug, Default)]
 struct AttentionMetrics(Family<ByKind, Gauge>);
@@ -114,7 +117,14 @@ fn look(
         [only] => only.scorers.iter().any(|weighted| !weighted.scorer.plugin.goes_by_cost()),
         _ => false,
     };
-    ClusterLook { traffic: judge.judge(&view, &window, may_pile_up), replicas }
+    let cluster = sources.log.view();
+    let is_whole = cluster.led
+        && cluster.silent.is_empty()
+        && usize::from(cluster.declared) <= cluster.replicas.len()
+        && cluster.replicas.iter().all(|replica| replica.alive);
+    let grace_looks =
+        if is_whole { GRACE_LOOKS } else { sources.look.0.load().grace_looks.saturating_sub(1) };
+    ClusterLook { traffic: judge.judge(&view, &window, may_pile_up), replicas, grace_looks }
 }
 
 /// Logs the kinds of problems that have begun or ended since those `logged`, and returns those that last.

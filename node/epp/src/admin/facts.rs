@@ -18,6 +18,7 @@ impl Sources {
         let (all, others) = (look.replicas.iter(), look.replicas.iter().skip(1));
         Facts {
             siblings,
+            was_whole: 0 < look.grace_looks,
             silent: silent.collect(),
             refusals: refusals.unwrap_or_default(),
             ignored: view.ignored.clone(),

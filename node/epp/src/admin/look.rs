@@ -19,6 +19,8 @@ pub(super) struct ClusterLook {
     /// This replica first, then those that answered; empty before the first look.
     pub(super) replicas: Vec<ReplicaLook>,
     pub(super) traffic: TrafficFindings,
+    /// Looks until a missing leader or replica is a problem; 0 if the cluster has not been whole lately.
+    pub(super) grace_looks: u8,
 }
 
 /// What one replica knows, and the others cannot see.

@@ -14,7 +14,10 @@ const REFUSALS_MAX: usize = 4;
 
 pub(super) fn find(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem>) {
     let cluster = &status.cluster;
-    leader(cluster, found);
+    if !facts.was_whole {
+        leader(cluster, found);
+        replicas(cluster, facts, found);
+    }
     // A replica that keeps its log elsewhere takes part, so that explains nothing about others.
     let own = (cluster.role != Role::Outside).then(|| status.replica.clone());
     found.extend(
@@ -28,7 +31,6 @@ pub(super) fn find(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem
             "this replica cannot apply an entry of the log; the log of the process says which";
         found.push(kinds::LOG_STOPPED.problem(what));
     }
-    replicas(cluster, facts, found);
     peers(cluster, facts, found);
     found.extend(configurations(&facts.configurations));
     let digests: BTreeSet<_> =
@@ -101,7 +103,9 @@ fn peers(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
     };
     // What refuses, or is refused, is not silent.
     let answers = |address: &str| facts.refusals.iter().any(|(peer, _)| is_of(address, peer));
-    for (address, why) in facts.silent.iter().filter(|(address, _)| !answers(address)) {
+    for (address, why) in
+        facts.silent.iter().filter(|(address, _)| !facts.was_whole && !answers(address))
+    {
         let what = format!("{address} in --cluster-peers leads to no other replica: {why}");
         found.push(kinds::ADDRESS_SILENT.problem(what).about([name_at(address)]));
     }

@@ -44,6 +44,8 @@ pub(super) struct Facts {
     pub(super) scrapes_max: Option<usize>,
     /// Label sets that the metrics page shows together with others.
     pub(super) merged: u64,
+    /// The cluster had a leader and all its replicas a few seconds ago.
+    pub(super) was_whole: bool,
     /// What the last requests show.
     pub(super) of_traffic: Vec<Problem>,
     /// Other replicas that cannot keep their log, and why.

@@ -338,6 +338,11 @@ fn a_missing_replica_is_one_entry_that_names_the_cause() {
 }
 
 #[test]
+fn a_replica_that_was_there_a_moment_ago_is_no_problem_yet() {
+    assert_eq!(without_c(Facts { was_whole: true, ..Facts::default() }), []);
+}
+
+#[test]
 fn the_problem_of_one_replica_does_not_hide_that_of_another() {
     let log_troubles = vec![("b".into(), "no space".into())];
     assert_eq!(without_c(Facts { log_troubles, ..Facts::default() }).len(), 2);
