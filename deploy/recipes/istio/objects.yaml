@@ -61,3 +61,20 @@ spec:
     - path: {type: PathPrefix, value: /v1}
     backendRefs:
     - {group: inference.networking.k8s.io, kind: InferencePool, name: inference-model-server-pool}
+---
+# Clients get the id by which `eppctl explain` finds their request.
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {name: request-id, namespace: istio-ingress}
+spec:
+  targetRefs:
+  - {group: gateway.networking.k8s.io, kind: Gateway, name: gateway}
+  configPatches:
+  - applyTo: NETWORK_FILTER
+    match: {context: GATEWAY, listener: {filterChain: {filter: {name: envoy.filters.network.http_connection_manager}}}}
+    patch:
+      operation: MERGE
+      value:
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          always_set_request_id_in_response: true

@@ -80,3 +80,20 @@ spec:
     backendRefs:
     - {group: inference.networking.k8s.io, kind: InferencePool, name: phi4-mini}
     timeouts: {request: 300s}
+---
+# Clients get the id by which `eppctl explain` finds their request.
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {name: request-id}
+spec:
+  targetRefs:
+  - {group: gateway.networking.k8s.io, kind: Gateway, name: inference-gateway}
+  configPatches:
+  - applyTo: NETWORK_FILTER
+    match: {context: GATEWAY, listener: {filterChain: {filter: {name: envoy.filters.network.http_connection_manager}}}}
+    patch:
+      operation: MERGE
+      value:
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          always_set_request_id_in_response: true

@@ -4,7 +4,7 @@ mod picks;
 
 pub use picks::{
     CandidateReport, PickFigures, PickReport, PicksReport, RequestCostReport, ScorerReport,
-    UnreadPrompt,
+    StageReport, UnreadPrompt,
 };
 
 mod queue;

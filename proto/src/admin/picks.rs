@@ -23,7 +23,10 @@ pub struct ScorerReport {
 /// One pick. It has the length of the prompt, not its text.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PickReport {
-    /// The number of the pick on this replica.
+    /// The replica that picked; empty if it is older than this field.
+    #[serde(default)]
+    pub replica: String,
+    /// The number of the pick on that replica.
     pub number: u64,
     pub request_id: String,
     pub age_ms: u64,
@@ -40,6 +43,18 @@ pub struct PickReport {
     #[serde(flatten)]
     pub figures: PickFigures,
     /// The best of the endpoints that were scored.
+    pub candidates: Vec<CandidateReport>,
+    /// The pick of the endpoint that reads the prompt, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefill: Option<StageReport>,
+}
+
+/// The pick for one stage of a request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StageReport {
+    pub why: String,
+    /// The scorers of its profile.
+    pub scorers: Vec<ScorerReport>,
     pub candidates: Vec<CandidateReport>,
 }
 

@@ -84,6 +84,9 @@ struct Digested {
     digest: MachineDigest,
 }
 
+/// With the id of a request after it, the topic under which replicas ask each other for its picks.
+pub(super) const PICKS_TOPIC: &str = "/picks/";
+
 /// Names of bounds that are shown of other replicas, too.
 pub(super) const OPEN_REQUESTS: &str = "open requests";
 pub(super) const PROCESS_MEMORY: &str = "process memory bytes";
@@ -129,7 +132,14 @@ impl Sources {
         let report = match topic {
             b"" => serde_json::to_vec(&member(&self.status(&StatusInquiry::default(), now))),
             LOOK_TOPIC => serde_json::to_vec(self.look.0.load().replicas.first()?),
-            _ => return None,
+            _ => {
+                let request_id = str::from_utf8(topic).ok()?.strip_prefix(PICKS_TOPIC)?;
+                serde_json::to_vec(&self.report(
+                    &self.service.recent_picks.of_request(request_id),
+                    Vec::new(),
+                    now,
+                ))
+            }
         };
         report.ok().map(Bytes::from)
     }

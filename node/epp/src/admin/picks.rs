@@ -1,64 +1,73 @@
 //! The answer to `GET /v1/picks`: the last picks with their reasons.
 
-use std::{net::SocketAddr, sync::Arc, time::Instant};
+use std::{collections::BTreeSet, net::SocketAddr, slice::Iter, sync::Arc, time::Instant};
 
 use convoy_picking::scheduling::{NOISE, Profile, Weighted};
-use convoy_proto::admin::{CandidateReport, PickReport, PicksReport, ScorerReport};
+use convoy_proto::admin::{CandidateReport, PickReport, PicksReport, ScorerReport, StageReport};
 
 use super::{gather::Sources, why::why};
 use crate::extproc::{Considered, PickOutcome, RecentPick};
 
 impl Sources {
-    pub(super) fn report(&self, picks: &[Arc<RecentPick>], now: Instant) -> PicksReport {
-        let scorer = |Weighted { scorer, weight }: &Weighted| ScorerReport {
-            name: scorer.name.to_string(),
-            weight: weight.get(),
-        };
+    /// The report of `picks`, and of those in the reports of `others`.
+    pub(super) fn report(
+        &self,
+        picks: &[Arc<RecentPick>],
+        others: Vec<PicksReport>,
+        now: Instant,
+    ) -> PicksReport {
         let profiles = self.service.config.scheduler.profiles();
-        let profiles: Vec<Vec<_>> =
-            profiles.iter().map(|profile| profile.scorers.iter().map(scorer).collect()).collect();
-        let noise = |recent: &RecentPick| {
-            self.service
-                .config
-                .scheduler
-                .profiles()
-                .get(recent.profile)
-                .map_or(NOISE, Profile::noise)
-        };
-        let of = |recent: &RecentPick| profiles.get(recent.profile).map_or(&[][..], Vec::as_slice);
-        let picks = picks.iter().map(|recent| report(recent, (of(recent), noise(recent)), now));
-        let picks = picks.collect();
-        let mut scorers: Vec<ScorerReport> = Vec::new();
-        for scorer in profiles.into_iter().flatten() {
-            if scorers.iter().all(|known| known.name != scorer.name) {
-                scorers.push(scorer);
-            }
+        let mut picks: Vec<_> =
+            picks.iter().map(|recent| report(&self.replica, recent, profiles, now)).collect();
+        let mut scorers = Vec::new();
+        for other in others.into_iter().filter(|other| !other.picks.is_empty()) {
+            scorers.extend(other.scorers);
+            picks.extend(other.picks);
+            picks.sort_by_key(|pick| pick.age_ms);
         }
+        scorers.extend(profiles.iter().flat_map(scorers_of));
+        let mut names = BTreeSet::new();
+        scorers.retain(|scorer| names.insert(scorer.name.clone()));
         PicksReport { scorers, picks }
     }
 }
 
-fn report(
-    recent: &RecentPick,
-    (scorers, noise): (&[ScorerReport], f64),
-    now: Instant,
-) -> PickReport {
+fn scorers_of(profile: &Profile) -> Vec<ScorerReport> {
+    let scorer = |Weighted { scorer, weight }: &Weighted| ScorerReport {
+        name: scorer.name.to_string(),
+        weight: weight.get(),
+    };
+    profile.scorers.iter().map(scorer).collect()
+}
+
+/// How `profile` picked among `considered`, whose scores are the next ones.
+fn stage(
+    profile: Option<&Profile>,
+    considered: &[Considered],
+    scores: &mut Iter<'_, f32>,
+) -> StageReport {
+    let by = profile.map(scorers_of).unwrap_or_default();
+    let candidates: Vec<_> = considered.iter().map(|seen| candidate(seen, scores, &by)).collect();
+    let why = why(&candidates, &by, profile.map_or(NOISE, Profile::noise));
+    StageReport { why, scorers: by, candidates }
+}
+
+fn report(replica: &str, recent: &RecentPick, profiles: &[Profile], now: Instant) -> PickReport {
     let age = now.saturating_duration_since(recent.pick.started_at);
-    // `chunks` panics on 0, the number of scorers in a profile without any.
-    let rows = recent.scores.chunks(scorers.len().max(1)).chain(std::iter::repeat(&[][..]));
-    let candidates: Vec<_> = recent
-        .considered
-        .iter()
-        .zip(rows)
-        .map(|(considered, scores)| candidate(considered, scores, scorers))
-        .collect();
+    let (all, mut scores) = (&recent.considered, recent.scores.iter());
+    let (answering, reading) = all.split_at(recent.prefill.map_or(all.len(), |(_, first)| first));
+    let StageReport { why, candidates, .. } =
+        stage(profiles.get(recent.profile), answering, &mut scores);
+    let prefill =
+        recent.prefill.map(|(profile, _)| stage(profiles.get(profile), reading, &mut scores));
     let (endpoint, refusal, why) = match &recent.pick.outcome {
-        PickOutcome::Picked(endpoint) => (Some(*endpoint), None, why(&candidates, scorers, noise)),
+        PickOutcome::Picked(endpoint) => (Some(*endpoint), None, why),
         PickOutcome::Refused(refusal) => {
             (None, Some(refusal.to_string()), "no endpoint was picked".into())
         }
     };
     PickReport {
+        replica: replica.to_owned(),
         number: recent.number,
         request_id: recent.request_id.clone(),
         age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
@@ -69,15 +78,20 @@ fn report(
         why,
         figures: recent.pick.figures,
         candidates,
+        prefill,
     }
 }
 
-fn candidate(seen: &Considered, scores: &[f32], by: &[ScorerReport]) -> CandidateReport {
+fn candidate(
+    seen: &Considered,
+    scores: &mut Iter<'_, f32>,
+    by: &[ScorerReport],
+) -> CandidateReport {
     let names = by.iter().map(|scorer| scorer.name.clone());
     CandidateReport {
         endpoint: SocketAddr::new(seen.address, seen.port),
         score: seen.total,
-        scores: names.zip(scores.iter().copied()).collect(),
+        scores: names.zip(scores.copied()).collect(),
         matched_blocks: seen.matched_blocks,
         waiting: seen.waiting_requests,
         running: seen.running_requests,

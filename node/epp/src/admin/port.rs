@@ -101,9 +101,13 @@ async fn answer(
     } else {
         StatusInquiry::default()
     };
+    let picks = match routes::wanted_picks(&parts.uri) {
+        Some(topic) => sources.ask_others(topic.as_bytes()).await,
+        None => Vec::new(),
+    };
     let answered = tokio::task::spawn_blocking(move || {
         let question = (&parts.method, &parts.uri, &parts.headers);
-        let asked = routes::AdminCaller { now: clock::now(), is_secured, inquiry };
+        let asked = routes::AdminCaller { now: clock::now(), is_secured, inquiry, picks };
         routes::answer(&sources, question, asked)
     });
     answered.await.unwrap_or_else(|_panicked| routes::failed())

@@ -3,13 +3,14 @@
 use std::{net::IpAddr, time::Instant};
 
 use bytes::Bytes;
+use convoy_proto::admin::PicksReport;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
-use super::gather::{Sources, StatusInquiry};
+use super::gather::{PICKS_TOPIC, Sources, StatusInquiry};
 
 /// The paths that exist, for the error about one that does not.
 const PATHS: &str = "/, /v1/status, /v1/picks, /v1/picks/REQUEST_ID, /v1/queue and /v1/history";
@@ -24,11 +25,24 @@ pub(super) struct AdminCaller {
     /// The client has presented the cluster's credentials.
     pub(super) is_secured: bool,
     pub(super) inquiry: StatusInquiry,
+    /// What other replicas know of the request that is asked for.
+    pub(super) picks: Vec<PicksReport>,
 }
 
 /// Whether `uri` asks for the status.
 pub(super) fn wants_status(uri: &Uri) -> bool {
     uri.path() == STATUS
+}
+
+/// The topic to ask other replicas for, if `uri` asks for the picks of a request.
+pub(super) fn wanted_picks(uri: &Uri) -> Option<String> {
+    request_id(uri).map(|id| format!("{PICKS_TOPIC}{id}"))
+}
+
+fn request_id(uri: &Uri) -> Option<String> {
+    Some(
+        percent_decode_str(uri.path().strip_prefix("/v1/picks/")?).decode_utf8_lossy().into_owned(),
+    )
 }
 
 const STATUS: &str = "/v1/status";
@@ -37,7 +51,7 @@ const STATUS: &str = "/v1/status";
 pub(super) fn answer(
     sources: &Sources,
     (method, uri, headers): (&Method, &Uri, &HeaderMap),
-    AdminCaller { now, is_secured, inquiry }: AdminCaller,
+    AdminCaller { now, is_secured, inquiry, picks }: AdminCaller,
 ) -> Response<Full<Bytes>> {
     if !is_secured && !is_for_this_machine(headers) {
         let remedy = "use an IP address or localhost";
@@ -59,30 +73,36 @@ pub(super) fn answer(
         "/v1/picks" => match limit(uri) {
             Some(most) => json(
                 StatusCode::OK,
-                &sources.report(&sources.service.recent_picks.latest(most), now),
+                &sources.report(&sources.service.recent_picks.latest(most), Vec::new(), now),
             ),
             None => refusal(StatusCode::BAD_REQUEST, "limit is not a whole number"),
         },
         _ => {
-            let picks = path.strip_prefix("/v1/picks/");
             let nothing = || {
                 let why = format!("{path} does not exist; the paths are {PATHS}");
                 refusal(StatusCode::NOT_FOUND, &why)
             };
-            picks.map_or_else(nothing, |request_id| picks_of(sources, request_id, now))
+            request_id(uri).map_or_else(nothing, |id| picks_of(sources, &id, picks, now))
         }
     }
 }
 
-fn picks_of(sources: &Sources, request_id: &str, now: Instant) -> Response<Full<Bytes>> {
-    let request_id = percent_decode_str(request_id).decode_utf8_lossy();
-    let reasons = sources.service.recent_picks.of_request(&request_id);
-    if reasons.is_empty() {
-        let why = "this replica did not pick for that request, or has forgotten it after many others; \
-                   requests without a body are not kept";
-        return refusal(StatusCode::NOT_FOUND, why);
+fn picks_of(
+    sources: &Sources,
+    request_id: &str,
+    others: Vec<PicksReport>,
+    now: Instant,
+) -> Response<Full<Bytes>> {
+    let answered = others.len();
+    let report = sources.report(&sources.service.recent_picks.of_request(request_id), others, now);
+    if report.picks.is_empty() {
+        let why = format!(
+            "this replica and the {answered} others that answered did not pick for that request, or have forgotten \
+             it after many others; requests without a body are not kept"
+        );
+        return refusal(StatusCode::NOT_FOUND, &why);
     }
-    json(StatusCode::OK, &sources.report(&reasons, now))
+    json(StatusCode::OK, &report)
 }
 
 /// The value of `limit` in the query; `None` if it is not a number.

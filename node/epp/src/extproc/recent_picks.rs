@@ -26,7 +26,7 @@ pub(super) use ranking::PickScores;
 /// candidates each they take 3 MiB.
 pub const RECENT_PICKS_MAX: usize = 2048;
 
-/// Candidates that are kept of one pick, the best first.
+/// Candidates that are kept of one pick, the best first. Two stages share them.
 const CONSIDERED_MAX: usize = 16;
 
 /// The last picks. Clones share them. The default keeps none, at no cost.
@@ -57,6 +57,8 @@ pub struct RecentPick {
     pub considered: Vec<Considered>,
     /// For each of those a score from each scorer of the profile, before weights.
     pub scores: Vec<f32>,
+    /// If another endpoint reads the prompt: the profile that picked it, and where its candidates begin in `considered`.
+    pub prefill: Option<(usize, usize)>,
 }
 
 /// One candidate as the pick saw it. What was not known of its load is `None`.
@@ -143,9 +145,21 @@ impl RecentPicks {
             copy(record.target_model(), &mut recent.model);
             recent.considered.clear();
             recent.scores.clear();
+            recent.prefill = None;
             if let Some(scores) = scores {
                 recent.profile = scores.decision.profile();
-                scores.copy_best(pick.started_at, ranking, recent);
+                let prefill = scores.decision.of_prefill();
+                let kept = if prefill.is_some() { CONSIDERED_MAX / 2 } else { CONSIDERED_MAX };
+                scores.copy_best(kept, pick.started_at, ranking, recent);
+                if let Some(decision) = prefill {
+                    recent.prefill = Some((decision.profile(), recent.considered.len()));
+                    PickScores { decision, ..scores }.copy_best(
+                        kept,
+                        pick.started_at,
+                        ranking,
+                        recent,
+                    );
+                }
             }
         }
         *spare = slot.swap(Some(recent));
@@ -162,6 +176,7 @@ impl RecentPick {
             profile: 0,
             considered: Vec::new(),
             scores: Vec::new(),
+            prefill: None,
         }
     }
 }

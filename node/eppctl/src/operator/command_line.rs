@@ -12,7 +12,8 @@ eppctl status [flags]
   shows the state of a picker, its cluster and its endpoints; lines with ! are problems
 
 eppctl explain [REQUEST_ID] [flags]
-  shows why a request went to its endpoint, by its x-request-id; without an id, the last 20 picks
+  shows why a request went to its endpoint, by its x-request-id, whichever replica picked;
+  without an id, this replica's last 20 picks
 
 eppctl queue [flags]
   shows which requests wait because the pool is full, by priority and tenant, on all replicas

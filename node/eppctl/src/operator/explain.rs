@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use convoy_proto::admin::{
-    PickReport, PicksReport, QueuedBehind, RequestCostReport, ScorerReport, UnreadPrompt,
+    CandidateReport, PickReport, PicksReport, QueuedBehind, RequestCostReport, ScorerReport,
+    UnreadPrompt,
 };
 
 use super::table::{TextTable, known, percent, span};
@@ -44,7 +45,8 @@ fn one(pick: &PickReport, scorers: &[ScorerReport], width: Option<usize>) -> Str
     let PickReport { request_id, model, age_ms, took_us, .. } = pick;
     let model = if model.is_empty() { "no model" } else { model };
     let age = span(*age_ms);
-    push(format!("request {request_id} for {model}, {age} ago, decided in {took_us} us"));
+    let by = if pick.replica.is_empty() { String::new() } else { format!(" by {}", pick.replica) };
+    push(format!("request {request_id} for {model}, {age} ago, decided{by} in {took_us} us"));
     if let Some(queued_ms) = pick.figures.queued_ms.filter(|&queued_ms| 0 < queued_ms) {
         let behind = pick.figures.queued_behind.map(behind).unwrap_or_default();
         push(format!("waited {} for room in the pool{behind}", span(queued_ms)));
@@ -70,17 +72,32 @@ fn one(pick: &PickReport, scorers: &[ScorerReport], width: Option<usize>) -> Str
     if pick.candidates.is_empty() {
         return text;
     }
-    text.push('\n');
-    candidates(pick, scorers).write(&mut text, width);
-    if pick.candidates.iter().any(|candidate| candidate.cost.is_some()) {
-        text.push_str("\nseconds that the request costs there:\n");
-        costs(pick).write(&mut text, width);
-    }
+    tables(&pick.candidates, scorers, &mut text, width);
     let others = (pick.figures.candidates_total as usize).saturating_sub(pick.candidates.len());
     if 0 < others {
         writeln!(text, "and {others} that scored less").expect("writing to a string cannot fail");
     }
+    if let Some(stage) = &pick.prefill {
+        let endpoint = known(stage.candidates.first().map(|first| first.endpoint));
+        writeln!(text, "\nits prompt went to {endpoint} for prefill: {}", stage.why)
+            .expect("writing to a string cannot fail");
+        tables(&stage.candidates, &stage.scorers, &mut text, width);
+    }
     text
+}
+
+fn tables(
+    all: &[CandidateReport],
+    scorers: &[ScorerReport],
+    text: &mut String,
+    width: Option<usize>,
+) {
+    text.push('\n');
+    candidates(all, scorers).write(text, width);
+    if all.iter().any(|candidate| candidate.cost.is_some()) {
+        text.push_str("\nseconds that the request costs there:\n");
+        costs(all).write(text, width);
+    }
 }
 
 fn unread(reason: UnreadPrompt) -> &'static str {
@@ -104,7 +121,10 @@ fn behind(behind: QueuedBehind) -> String {
 }
 
 /// One row for each candidate, with a column for each scorer.
-fn candidates(pick: &PickReport, scorers: &[ScorerReport]) -> TextTable {
+fn candidates(all: &[CandidateReport], scorers: &[ScorerReport]) -> TextTable {
+    let has_scored =
+        |scorer: &&ScorerReport| all.iter().any(|one| one.scores.contains_key(&scorer.name));
+    let scorers: Vec<_> = scorers.iter().filter(has_scored).cloned().collect();
     let short = |scorer: &ScorerReport| {
         let name = scorer.name.strip_suffix("-scorer").unwrap_or(&scorer.name);
         format!("{name} x{}", scorer.weight)
@@ -113,7 +133,7 @@ fn candidates(pick: &PickReport, scorers: &[ScorerReport]) -> TextTable {
     let known_of_all = ["SCORE", "MATCHED", "WAITING", "RUNNING", "KV", "IN FLIGHT"];
     let heading = ["CANDIDATE"].into_iter().chain(names.iter().map(String::as_str));
     let mut table = TextTable::under(&heading.chain(known_of_all).collect::<Vec<_>>());
-    for candidate in &pick.candidates {
+    for candidate in all {
         let score = |scorer: &ScorerReport| candidate.scores.get(&scorer.name).copied();
         let each = scorers.iter().map(|scorer| format!("{:.2}", score(scorer).unwrap_or(0.0)));
         let rest = [
@@ -130,7 +150,7 @@ fn candidates(pick: &PickReport, scorers: &[ScorerReport]) -> TextTable {
 }
 
 /// One row for each candidate: the cost, and what it is made of.
-fn costs(pick: &PickReport) -> TextTable {
+fn costs(all: &[CandidateReport]) -> TextTable {
     let mut table = TextTable::under(&[
         "CANDIDATE",
         "COST",
@@ -140,7 +160,7 @@ fn costs(pick: &PickReport) -> TextTable {
         "DELAYS",
         "FULL CACHE",
     ]);
-    for candidate in &pick.candidates {
+    for candidate in all {
         let RequestCostReport { wait_s, read_s, busy_s, delay_s, full_s } =
             candidate.cost.unwrap_or_default();
         let all = wait_s + read_s + busy_s + delay_s + full_s;

@@ -165,6 +165,15 @@ impl<'s> Decision<'s> {
         self.profile.scorers.iter().any(|weighted| weighted.scorer.plugin.goes_by_cost())
     }
 
+    /// How the endpoint that reads the prompt was picked, if it is another one.
+    pub fn of_prefill(&self) -> Option<Self> {
+        let Handler::Disaggregated(stages) = &self.scheduler.handler else { return None };
+        let (first, number) = (self.prefill()?, stages.prefill.as_ref()?.profile);
+        let (profile, primary) =
+            (self.scheduler.profiles.get(number)?, self.scratch.profiles.get(number)?);
+        Some(Self { first, profile, number, primary, ..*self })
+    }
+
     /// The endpoints that encode the images of the prompt, if there are any for that.
     pub fn encoders(&self) -> &'s [Candidate] {
         let Handler::Disaggregated(stages) = &self.scheduler.handler else { return &[] };

@@ -9,12 +9,14 @@ use convoy_proto::admin::{PicksReport, StatusReport};
 use convoy_tests::{
     body::ScriptedBody,
     client::{HttpConnection, Protocol, WholeResponse},
+    cluster::free_address,
+    processes::eventually,
 };
 use http::{Request, StatusCode};
 
 use super::{
     messages::{END, MORE, request_body, request_headers},
-    picker::{ENDPOINT, Picker, Setup},
+    picker::{ENDPOINT, Picker, Setup, TEST_TIMEOUT},
 };
 
 /// In the prompt, and nowhere else.
@@ -137,6 +139,66 @@ async fn a_prompt_that_took_no_part_and_what_filters_left_out_are_explained() {
     let (_, said) = eppctl(&picker, &["explain", "one"]);
     assert!(said.contains("its prompt took no part: no request format has its path"), "{said}");
     assert!(said.contains("endpoints that filters left out: 2"), "{said}");
+}
+
+/// Neither replica is told which of the peers it is.
+#[tokio::test]
+async fn replicas_find_themselves_among_their_peers_and_explain_each_other_s_picks() {
+    let addresses = [(); 2].map(|()| free_address().unwrap().to_string());
+    let peers = format!("--cluster-peers={}", addresses.join(","));
+    let start = async |name: &str, address: &str| {
+        Picker::with_flags(&[
+            "--cluster-insecure",
+            &peers,
+            "--replica-name",
+            name,
+            "--cluster-listen",
+            address,
+        ])
+        .await
+    };
+    let (one, other) = tokio::join!(start("one", &addresses[0]), start("other", &addresses[1]));
+    ask(&one, "there").await;
+    let found = async || {
+        let status: StatusReport =
+            serde_json::from_slice(&get(&other, "/v1/status").await.body).ok()?;
+        let (_, said) = eppctl(&other, &["explain", "there"]);
+        (status.cluster.declared == 2 && said.contains("decided by one")).then_some(())
+    };
+    eventually("the other's pick", TEST_TIMEOUT, found).await.unwrap();
+}
+
+#[tokio::test]
+async fn both_stages_of_a_request_are_explained() {
+    let folder = tempfile::tempdir().unwrap();
+    let [endpoints, file] = ["endpoints.yaml", "epp.yaml"].map(|name| folder.path().join(name));
+    let listed = [(1, "decode"), (2, "prefill")].map(|(host, role)| {
+        format!("- {{name: {role}, address: 127.0.0.{host}, port: '1', labels: {{llm-d.ai/role: {role}}}}}\n")
+    });
+    std::fs::write(&endpoints, format!("endpoints:\n{}", listed.concat())).unwrap();
+    let configuration = format!(
+        "apiVersion: llm-d.ai/v1alpha1
+kind: EndpointPickerConfig
+plugins:
+- {{type: file-discovery, parameters: {{path: {endpoints:?}}}}}
+- type: decode-filter
+- type: prefill-filter
+- type: queue-scorer
+- type: prefix-cache-scorer
+- type: always-disagg-pd-decider
+- {{type: disagg-profile-handler, parameters: {{deciders: {{prefill: always-disagg-pd-decider}}}}}}
+schedulingProfiles:
+- {{name: decode, plugins: [pluginRef: decode-filter, pluginRef: queue-scorer]}}
+- {{name: prefill, plugins: [pluginRef: prefill-filter, pluginRef: prefix-cache-scorer]}}
+dataLayer: {{discovery: {{pluginRef: file-discovery}}}}"
+    );
+    std::fs::write(&file, configuration).unwrap();
+    let picker = Picker::with_flags(&["--config-file", file.to_str().unwrap()]).await;
+    ask(&picker, "split").await;
+    let (_, said) = eppctl(&picker, &["explain", "split"]);
+    let (decode, prefill) = said.split_once("went to 127.0.0.2:1 for prefill").expect(&said);
+    assert!(decode.contains("went to 127.0.0.1:1") && decode.contains("queue x1"), "{said}");
+    assert!(prefill.contains("prefix-cache x1") && !decode.contains("prefix-cache"), "{said}");
 }
 
 #[tokio::test]

@@ -264,7 +264,7 @@ function reasons(pick, scorers) {
   fill(table, columns, pick.candidates);
   const others = pick.candidates_total - pick.candidates.length;
   const about =
-    `${pick.model || "No model"}, ${pick.prompt_blocks} blocks of ${pick.block_tokens} tokens, decided in ${pick.took_us} µs` +
+    `${pick.model || "No model"}, ${pick.prompt_blocks} blocks of ${pick.block_tokens} tokens, decided by ${pick.replica} in ${pick.took_us} µs` +
     (0 < others && pick.candidates.length ? `; ${others} more scored less` : "") +
     (pick.set_aside ? `; ${pick.set_aside} set aside, since they fail, sleep or are new` : "") +
     (pick.filtered_out ? `; filters left out ${pick.filtered_out}` : "") +
@@ -272,6 +272,11 @@ function reasons(pick, scorers) {
   const legend = scorers.map(({ name, weight }, at) => make("span", make(`i.c${at % 6}`), `${short(name)} ×${weight}`));
   const id = make("p.mono.quiet", pick.request_id);
   const scores = pick.candidates.length ? [make("div.legend", ...legend), make("div.scroll", table)] : [];
+  if (pick.prefill) {
+    const stage = make("table");
+    fill(stage, columns.filter(([title]) => title !== "score"), pick.prefill.candidates);
+    scores.push(make("p.quiet", `Prefill: ${named(pick.prefill.why)}`), make("div.scroll", stage));
+  }
   return make("div", id, make("p.quiet", about), ...scores);
 }
 

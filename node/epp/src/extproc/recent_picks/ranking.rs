@@ -11,7 +11,7 @@ use convoy_picking::{
 };
 use convoy_proto::admin::RequestCostReport;
 
-use super::{CONSIDERED_MAX, Considered, RecentPick};
+use super::{Considered, RecentPick};
 
 /// What a pick scored its candidates by.
 #[derive(Clone, Copy)]
@@ -25,14 +25,15 @@ pub(in crate::extproc) struct PickScores<'p> {
 }
 
 impl PickScores<'_> {
-    /// Copies the best [`CONSIDERED_MAX`] candidates, as the pick saw them at `now`.
+    /// Copies the best `kept` candidates, as the pick saw them at `now`.
     pub(super) fn copy_best(
         &self,
+        kept: usize,
         now: Instant,
         ranking: &mut Vec<(usize, Scored)>,
         recent: &mut RecentPick,
     ) {
-        rank(&self.decision, ranking);
+        rank(&self.decision, kept, ranking);
         for &(position, scored) in &*ranking {
             let Some(considered) = self.considered(scored, now) else { continue };
             recent.considered.push(considered);
@@ -76,7 +77,7 @@ impl PickScores<'_> {
 }
 
 /// Leaves in `ranking` the candidates that are kept: the picked one first, then the best.
-fn rank(decision: &Decision<'_>, ranking: &mut Vec<(usize, Scored)>) {
+fn rank(decision: &Decision<'_>, kept: usize, ranking: &mut Vec<(usize, Scored)>) {
     let first = decision.first();
     let order = |(_, a): &(usize, Scored), (_, b): &(usize, Scored)| -> Ordering {
         let is_first = (b.candidate == first).cmp(&(a.candidate == first));
@@ -84,9 +85,9 @@ fn rank(decision: &Decision<'_>, ranking: &mut Vec<(usize, Scored)>) {
     };
     ranking.clear();
     ranking.extend(decision.totals().enumerate());
-    if CONSIDERED_MAX < ranking.len() {
-        ranking.select_nth_unstable_by(CONSIDERED_MAX, order);
-        ranking.truncate(CONSIDERED_MAX);
+    if kept < ranking.len() {
+        ranking.select_nth_unstable_by(kept, order);
+        ranking.truncate(kept);
     }
     ranking.sort_unstable_by(order);
 }
