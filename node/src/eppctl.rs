@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::ExitCode};
 
-use convoy_epp::pool::SOURCES;
+use convoy_epp::{pool::SOURCES, replica::checks::endpoints_fault};
 use convoy_picking::config::{ConfigSource, Overrides, check_all};
 use convoy_plugins::PLUGINS;
 
@@ -21,6 +21,9 @@ fn check_configuration(path: &Path) -> Result<Vec<String>, Vec<String>> {
     let checked = check_all(&text, &Overrides::default(), &PLUGINS.with_sources(SOURCES));
     let mut checked =
         checked.map_err(|faults| faults.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+    if let Some(fault) = endpoints_fault(&checked) {
+        return Err(vec![fault]);
+    }
     checked.notices.extend(source.notice(&text));
     Ok(checked.notices)
 }

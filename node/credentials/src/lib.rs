@@ -145,6 +145,15 @@ impl Credentials {
         Ok(Self { files, name: name.to_owned(), current, read, version: watch::Sender::new(0) })
     }
 
+    /// Checks the files as other replicas would at `now`.
+    pub fn check(
+        files: &CredentialFiles,
+        name: &str,
+        now: UnixTime,
+    ) -> Result<(), CredentialsError> {
+        Current::new(files, &read(files)?, name, now).map(drop)
+    }
+
     /// Reads the files again. True if they changed; on an error the last good ones stay in use.
     pub fn reload(&self, now: UnixTime) -> Result<bool, CredentialsError> {
         let read = read(&self.files)?;

@@ -3,17 +3,14 @@
 
 use std::{env, io::Write as _, process::ExitCode, time::Duration};
 
-use convoy_picking::{
-    config::{self, Discovery},
-    registry::Registry,
-};
+use convoy_picking::{config, registry::Registry};
 use convoy_system::{chain, version};
 
 use crate::{
     command_line::{self, Environment, Invocation},
     logging::{self, LogGuard},
     pool::SOURCES,
-    replica::{self, Settings},
+    replica::{self, Settings, checks},
 };
 
 /// For blocking calls on other threads once the replica has stopped. The watchdog waits longer.
@@ -43,7 +40,7 @@ pub fn run(plugins: &Registry) -> ExitCode {
     }
 }
 
-/// Says everything that is wrong with the configuration, and what keeps its endpoints from being read.
+/// Says everything that is wrong with the configuration, its endpoints file and the certificates.
 fn validate(settings: &Settings, plugins: &Registry) -> ExitCode {
     let source = &settings.configuration;
     let text = match source.read() {
@@ -54,29 +51,22 @@ fn validate(settings: &Settings, plugins: &Registry) -> ExitCode {
         }
     };
     let plugins = plugins.with_sources(SOURCES);
+    let mut faults = checks::certificate_faults(settings);
     match config::check_all(&text, &settings.scraping.overrides, &plugins) {
         Ok(checked) => {
-            if let Discovery::Plugin { source: endpoints, .. } = &checked.discovery
-                && let Err(error) = endpoints.first()
-            {
-                let remedy = Some(error.remedy.as_str()).filter(|remedy| !remedy.is_empty());
-                let remedy = remedy.map_or(String::new(), |remedy| format!(": {remedy}"));
-                let _ = writeln!(std::io::stderr(), "{}{remedy}", chain(&error));
-                return ExitCode::FAILURE;
+            faults.extend(checks::endpoints_fault(&checked));
+            if faults.is_empty() {
+                let notices =
+                    settings.notices_with(&checked).into_iter().chain(source.notice(&text));
+                let lines = notices.map(|notice| format!("note: {notice}\n"));
+                let lines = lines.chain([format!("{source} is valid\n")]);
+                return print(&lines.collect::<Vec<_>>().concat());
             }
-            let empty = source.notice(&text);
-            let notices = settings.notices_with(&checked).into_iter().chain(empty);
-            let lines = notices.map(|notice| format!("note: {notice}\n"));
-            let lines = lines.chain([format!("{source} is valid\n")]);
-            print(&lines.collect::<Vec<_>>().concat())
         }
-        Err(faults) => {
-            for fault in faults {
-                let _ = writeln!(std::io::stderr(), "{source}: {fault}");
-            }
-            ExitCode::FAILURE
-        }
+        Err(all) => faults.extend(all.iter().map(|fault| format!("{source}: {fault}"))),
     }
+    let _ = writeln!(std::io::stderr(), "{}", faults.join("\n"));
+    ExitCode::FAILURE
 }
 
 fn serve(settings: Settings, log: &LogGuard, plugins: &Registry) -> ExitCode {
@@ -97,7 +87,7 @@ fn serve(settings: Settings, log: &LogGuard, plugins: &Registry) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let remedy = error.remedy().unwrap_or_default();
-            tracing::error!(error = chain(&error), remedy, "epp failed");
+            tracing::error!(error = logging::one_line(&error), remedy, "epp failed");
             ExitCode::FAILURE
         }
     }

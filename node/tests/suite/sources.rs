@@ -1,10 +1,11 @@
-//! How a configuration names the source of endpoints.
+//! How a configuration names the source of endpoints, and what checks say of the files that a picker reads.
 
 use std::{fs, process::Command};
 
 use convoy_epp::pool::SOURCES;
 use convoy_picking::config::{Checked, ConfigSource, Discovery, Overrides, load};
 use convoy_plugins::PLUGINS;
+use convoy_tests::cluster::Authority;
 
 fn checked(data_layer: &str) -> Checked {
     let text = format!(
@@ -62,5 +63,43 @@ fn a_configuration_is_valid_if_its_endpoints_file_is() {
         let output = command.output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!((output.status.code(), text.contains(said)), (Some(code), true), "{text}");
+    }
+}
+
+/// What a program says that ends with code 1.
+fn complaint(program: &str, arguments: &[&str], folder: &tempfile::TempDir) -> String {
+    let output = Command::new(program).args(arguments).current_dir(folder).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    said
+}
+
+#[test]
+fn eppctl_misses_the_endpoints_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/example/epp.yaml");
+    let said = complaint(env!("CARGO_BIN_EXE_eppctl"), &["check", example], &folder);
+    assert!(said.contains("cannot read endpoints file"), "{said}");
+}
+
+#[test]
+fn every_certificate_that_is_missing_or_has_expired_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let flags = "--validate-config --cert-path=. --metrics-cert-dir=. --replica-name=a --admin-listen=[::]:0 \
+                 --cluster-cert=tls.crt --cluster-key=tls.key --cluster-ca=ca.crt";
+    for fault in ["cannot read", "has expired"] {
+        let said = complaint(env!("CARGO_BIN_EXE_epp"), &Vec::from_iter(flags.split(' ')), &folder);
+        assert_eq!(said.lines().filter(|line| line.contains(fault)).count(), 3, "{said}");
+        Authority::new().unwrap().issue_until("a", 2020, folder.path()).unwrap();
+    }
+}
+
+#[test]
+fn the_log_names_the_line_of_a_mistake_in_one_line() {
+    let folder = tempfile::tempdir().unwrap();
+    for mistake in ["plugins: a: b", "plugin: []"] {
+        let text = format!("apiVersion: llm-d.ai/v1alpha1\nkind: EndpointPickerConfig\n{mistake}");
+        let said = complaint(env!("CARGO_BIN_EXE_epp"), &["--config-text", &text], &folder);
+        assert!(said.contains("line 3") && !said.contains("\\n"), "{said}");
     }
 }

@@ -209,6 +209,12 @@ fn serving(
         grpc_port: flags.grpc_port,
         health_port: flags.grpc_health_port,
         metrics_port: flags.metrics_port,
+        monitoring_address: match flags.monitoring_address.as_str() {
+            "" => None,
+            text => Some(text.parse().map_err(|_| {
+                refused("monitoring-address", text, "an IP address such as 127.0.0.1")
+            })?),
+        },
         metrics_readers: match flags.metrics_endpoint_auth {
             false => ReadersRule::Everyone,
             true if given.contains("metrics-endpoint-auth") => ReadersRule::Authorized,

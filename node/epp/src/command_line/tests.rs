@@ -132,6 +132,7 @@ fn without_arguments_every_default_holds() {
     );
     assert_eq!(settings.configuration, ConfigSource::BuiltIn);
     let serving = Serving {
+        monitoring_address: None,
         grpc_port: 9002,
         health_port: 9003,
         metrics_port: 9090,

@@ -36,6 +36,8 @@ use tree::{ActorTree, TreeError};
 
 pub mod core;
 
+pub mod checks;
+
 mod ports;
 
 mod start;
@@ -101,6 +103,9 @@ impl ReplicaError {
             Self::MetricsTls(error) => Some(error.remedy().to_owned()),
             Self::Tree(error) => Some(error.remedy()),
             Self::Cluster(error) => error.remedy().map(str::to_owned),
+            Self::Bind { source, .. } if source.kind() == io::ErrorKind::AddrNotAvailable => Some(
+                "give --monitoring-address and --admin-listen addresses of this machine".to_owned(),
+            ),
             Self::Bind { flag, .. } => {
                 Some(format!("stop the process that has it, or choose another with --{flag}"))
             }

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::Arc,
 };
 
@@ -30,10 +30,11 @@ pub(super) struct Addresses {
 
 impl BoundPorts {
     pub(super) fn bind(serving: &Serving) -> Result<Self, ReplicaError> {
+        let ip = serving.monitoring_address;
         Ok(Self {
-            extproc: bind_any(serving.grpc_port, "grpc-port")?,
-            health: Arc::new(bind_any(serving.health_port, "grpc-health-port")?),
-            metrics: Arc::new(bind_any(serving.metrics_port, "metrics-port")?),
+            extproc: bind_port(None, serving.grpc_port, "grpc-port")?,
+            health: Arc::new(bind_port(ip, serving.health_port, "grpc-health-port")?),
+            metrics: Arc::new(bind_port(ip, serving.metrics_port, "metrics-port")?),
             admin: serving.admin.as_ref().map_or(Ok(None), bind_admin)?.map(Arc::new),
         })
     }
@@ -65,11 +66,12 @@ fn bind_admin(
     }
 }
 
-/// Binds `port` on all addresses.
-fn bind_any(port: u16, flag: &'static str) -> Result<TcpListener, ReplicaError> {
-    bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))).map_err(|source| ReplicaError::Bind {
-        port,
-        flag,
-        source,
-    })
+/// Binds `port` on `ip`, or on all addresses.
+fn bind_port(
+    ip: Option<IpAddr>,
+    port: u16,
+    flag: &'static str,
+) -> Result<TcpListener, ReplicaError> {
+    bind(SocketAddr::new(ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into()), port))
+        .map_err(|source| ReplicaError::Bind { port, flag, source })
 }

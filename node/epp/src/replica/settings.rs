@@ -1,6 +1,9 @@
 //! The settings of a replica, already checked against each other.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use convoy_credentials::CredentialFiles;
 use convoy_kubernetes::{
@@ -153,6 +156,8 @@ pub struct Serving {
     pub grpc_port: u16,
     pub health_port: u16,
     pub metrics_port: u16,
+    /// Of the ports for health and metrics; `None`: all addresses.
+    pub monitoring_address: Option<IpAddr>,
     pub metrics_readers: ReadersRule,
     /// `None`: the metrics port serves plain HTTP.
     pub metrics_tls: Option<PageTlsFiles>,

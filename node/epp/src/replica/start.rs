@@ -4,8 +4,11 @@ use std::{env, num::NonZeroUsize, sync::Arc, thread};
 
 use convoy_credentials::{CredentialFiles, Credentials};
 use convoy_http2::Limits;
-use convoy_notation::document::Document;
-use convoy_picking::{config, registry as plugins};
+use convoy_notation::document::{Document, DocumentLines};
+use convoy_picking::{
+    config::{self, ConfigError, ConfigSource},
+    registry as plugins,
+};
 use convoy_raft::identity::ReplicaName;
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
@@ -60,7 +63,8 @@ async fn start_traced(
     (exported, traces): (Option<TraceExport>, Option<Traces>),
 ) -> Result<RunningReplica, ReplicaError> {
     let plugins = plugins.with_sources(SOURCES);
-    let checked = config::load(&settings.configuration, &settings.scraping.overrides, &plugins)?;
+    let checked = config::load(&settings.configuration, &settings.scraping.overrides, &plugins)
+        .map_err(|error| with_line(error, &settings.configuration))?;
     for notice in settings.notices_with(&checked) {
         tracing::warn!(notice, "check this setting");
     }
@@ -120,6 +124,18 @@ async fn start_traced(
     page.publish(registry, older_names);
     Summary::new(&settings, &checked).log(addresses);
     Ok(RunningReplica { server, service, readiness, tree, log, traces: exported })
+}
+
+/// Adds the number of the line to a mistake in the configuration.
+fn with_line(mut error: ConfigError, source: &ConfigSource) -> ConfigError {
+    if let ConfigError::Invalid { origin, invalid } = &mut error
+        && !invalid.path.steps().is_empty()
+        && let Ok(text) = source.read()
+        && let Some(line) = DocumentLines::new(&text).line_of(&invalid.path)
+    {
+        *origin = format!("{origin}, line {line}");
+    }
+    error
 }
 
 /// The actor that renews the certificate for gateways, unless it is this process's own.

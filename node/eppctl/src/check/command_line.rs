@@ -8,7 +8,7 @@ use lexopt::{Arg, Parser, ValueExt as _};
 /// The text of `--help`.
 pub const HELP: &str = "\
 eppctl check FILE...
-  says everything that is wrong with picker configurations, as epp --validate-config does, except for the endpoints file
+  says everything that is wrong with picker configurations and with the endpoints files that they name
 
 eppctl check [flags]
   looks at a cluster for whatever keeps requests from a pool or its picker from working: definitions,

@@ -28,6 +28,8 @@ impl Document {
     pub fn parse(text: &str) -> Result<Self, Fault> {
         let options = serde_saphyr::options! {
             strict_booleans: true,
+            // A drawing of the place cannot be read in a line of the log.
+            with_snippet: false,
         };
         serde_saphyr::from_str_with_options(text, options).map(Self).map_err(|source| Fault {
             path: KeyPath::default(),

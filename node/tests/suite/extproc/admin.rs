@@ -202,6 +202,22 @@ dataLayer: {{discovery: {{pluginRef: file-discovery}}}}"
 }
 
 #[tokio::test]
+async fn mistakes_of_gateways_are_counted_on_a_page_with_an_address_of_its_own() {
+    let picker = Picker::with_flags(&["--monitoring-address=127.0.0.2"]).await;
+    assert_eq!(picker.ports().metrics.ip().to_string(), "127.0.0.2");
+    let headers = request_headers(&[("x-llm-d-inference-objective", "mistyped")], END);
+    picker.gateway().await.ask([headers]).answer().await;
+    let mut plain = HttpConnection::open(picker.ports().extproc, Protocol::Http1).await.unwrap();
+    plain.send(Request::new(ScriptedBody::empty())).await.unwrap_err();
+    let counted = async || {
+        let page = picker.metrics_page().await;
+        let has = |reason| page.contains(&format!("faults_total{{reason=\"{reason}\"}} 1"));
+        (has("unknown_objective") && has("no_http2")).then_some(())
+    };
+    eventually("both counts", TEST_TIMEOUT, counted).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_refusal_is_explained_too() {
     let picker = Picker::start(Setup { ready: false, ..Setup::default() }).await;
     ask(&picker, "refused").await;

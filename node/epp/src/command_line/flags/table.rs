@@ -81,7 +81,7 @@ const PICKER: &[Flag] = &[
         Configuration,
         "validate-config",
         Switch(|w| &mut w.validate_config),
-        "Check the configuration and the endpoints file that it names, say everything that is wrong, and exit",
+        "Check the configuration, the endpoints file that it names and all certificates, say everything that is wrong, and exit",
     ),
     flag(
         Configuration,
@@ -112,6 +112,12 @@ const PICKER: &[Flag] = &[
         "metrics-port",
         Port(|w| &mut w.metrics_port),
         "Port for Prometheus, which reads /metrics; 0: any free port",
+    ),
+    flag(
+        Serving,
+        "monitoring-address",
+        Text("IP", |w| &mut w.monitoring_address),
+        "The only address on which --metrics-port and --grpc-health-port listen; without it, all",
     ),
     flag(
         Serving,

@@ -1,0 +1,57 @@
+//! Checks of the files that a replica would read, without starting it. Each fault is a sentence with its remedy.
+
+use std::error::Error;
+
+use convoy_credentials::Credentials;
+use convoy_picking::config::{Checked, Discovery};
+use convoy_system::{chain, clock};
+
+use super::Settings;
+use crate::{
+    cluster::PeersSecurity,
+    links::unix_time,
+    metrics::PageTls,
+    server::tls::{Certificate, CertificateSource, CertificateState},
+};
+
+/// What keeps the endpoints that a configuration names from being read.
+pub fn endpoints_fault(checked: &Checked) -> Option<String> {
+    let Discovery::Plugin { source, .. } = &checked.discovery else { return None };
+    source.first().err().map(|error| sentence(&error, &error.remedy))
+}
+
+/// The certificates for gateways, metrics, replicas and operators that cannot be read, or are not valid.
+pub fn certificate_faults(Settings { serving, cluster, .. }: &Settings) -> Vec<String> {
+    let of_gateways =
+        serving.tls.as_ref().and_then(|tls| served("cert-path", tls.certificate.clone()));
+    let of_metrics =
+        serving.metrics_tls.clone().and_then(|files| match PageTls::load(files.clone()) {
+            Ok(_) => served("metrics-cert-dir", CertificateSource::Directory(files.directory)),
+            Err(error) => Some(sentence(&error, error.remedy())),
+        });
+    let files = match cluster.reach.as_ref().map(|reach| &reach.security) {
+        Some(PeersSecurity::Mutual(files)) => Some(files),
+        Some(PeersSecurity::Insecure) | None => {
+            serving.admin.as_ref().and_then(|admin| admin.files.as_ref())
+        }
+    };
+    let of_cluster =
+        files.and_then(|files| Credentials::check(files, cluster.name.as_str(), unix_time()).err());
+    let of_cluster = of_cluster.map(|error| sentence(&error, error.remedy()));
+    [of_gateways, of_metrics, of_cluster].into_iter().flatten().collect()
+}
+
+fn served(flag: &str, source: CertificateSource) -> Option<String> {
+    let state = match Certificate::load(source).map(|loaded| loaded.validity(clock::wall())) {
+        Err(error) => return Some(sentence(&error, error.remedy())),
+        Ok(CertificateState::Valid | CertificateState::ExpiresSoon) => return None,
+        Ok(CertificateState::Expired) => "has expired: renew it",
+        Ok(CertificateState::NotYetValid) => "is not valid yet: compare the machine's clock",
+    };
+    Some(format!("tls.crt in --{flag} {state}"))
+}
+
+fn sentence(error: &(impl Error + 'static), remedy: &str) -> String {
+    let colon = if remedy.is_empty() { "" } else { ": " };
+    format!("{}{colon}{remedy}", chain(error))
+}
