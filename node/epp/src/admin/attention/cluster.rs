@@ -109,13 +109,12 @@ fn peers(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
         let what = format!("{address} in --cluster-peers leads to no other replica: {why}");
         found.push(kinds::ADDRESS_SILENT.problem(what).about([name_at(address)]));
     }
+    // Where a missing replica is among them, the rest are its calls from elsewhere, or those of this replica to itself.
+    let is_replica = |peer: &str| cluster.replicas.iter().any(|one| one.name == name_at(peer));
+    let has_replica = facts.refusals.iter().any(|(peer, _)| is_replica(peer));
     let mut refused = BTreeMap::<_, BTreeSet<_>>::new();
-    for (peer, why) in &facts.refusals {
-        let is_called =
-            |(other, same): &(String, String)| other != peer && is_of(other, peer) && same == why;
-        if !facts.refusals.iter().any(is_called) {
-            refused.entry(why).or_default().insert(name_at(peer));
-        }
+    for (peer, why) in facts.refusals.iter().filter(|(peer, _)| is_replica(peer) == has_replica) {
+        refused.entry(why).or_default().insert(name_at(peer));
     }
     let refused = refused.into_iter().map(|(why, names)| {
         let shown: Vec<_> = names.iter().take(REFUSALS_MAX).map(String::as_str).collect();

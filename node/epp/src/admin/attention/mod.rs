@@ -102,7 +102,12 @@ pub(super) fn entries(problems: Vec<Problem>, in_kubernetes: bool) -> Vec<Proble
     let mut causes: Vec<(Problem, Vec<String>)> = Vec::new();
     for problem in problems {
         match causes.iter_mut().find(|(cause, _)| cause.explains(&problem)) {
-            Some((_, consequences)) => consequences.push(problem.what),
+            Some((cause, consequences)) => {
+                if cause.kind == problem.kind {
+                    cause.about.extend(problem.about);
+                }
+                consequences.push(problem.what);
+            }
             None => causes.push((problem, Vec::new())),
         }
     }

@@ -28,7 +28,10 @@ const SLOW_STEPS: usize = 2;
 const SLOW_FACTOR: f64 = 4.0;
 
 /// Fewer tokens say little of a speed.
-const TOKENS_MIN: u64 = 64;
+const TOKENS_MIN: u64 = 32;
+
+/// A first token that comes sooner is not slow, however fast the others are.
+const FELT_MS: u64 = 500;
 
 /// What is kept of one incarnation of an endpoint.
 #[derive(Debug)]
@@ -116,7 +119,7 @@ impl EndpointHistory {
         };
         let crowded = self.crowded(member, peers.has_idle);
         // Where requests wait, that is why they are slow.
-        let slow = || slow(own, &peers.sums).filter(|_| crowded.is_none());
+        let slow = || slow(member, own, &peers.sums).filter(|_| crowded.is_none());
         let found = self.hanging().or_else(|| failing(member, own, &peers.sums)).or_else(slow);
         let has_recovered = RECOVERY_ANSWERS <= own.of(AnswerSum::Answered);
         let earlier = self.lingering.take().filter(|_| !has_recovered);
@@ -190,14 +193,18 @@ fn failing(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointV
     })
 }
 
-fn slow(own: &TrafficSums, peers: &TrafficSums) -> EndpointVerdict {
+fn slow(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointVerdict {
     let (here, there) = (own.figures(), peers.figures());
     let is_late = |step: usize| {
         let usual = expected(peers.later_than(step - SLOW_STEPS), peers.of(AnswerSum::Answered));
         is_unusual(own.later_than(step), own.of(AnswerSum::Answered), usual)
     };
-    if (SLOW_STEPS..LATE_STEPS).any(is_late) {
-        let (here, there) = here.first_token_ms.zip(there.first_token_ms)?;
+    // Picks avoid an engine that they have found slow, so one or two answers are all that there is.
+    let is_avoided = SLOW_FACTOR <= member.endpoint.in_flight.reading().slowness();
+    let first_ms = here.first_token_ms.zip(there.first_token_ms);
+    let is_felt = first_ms.is_some_and(|(here, there)| FELT_MS.max(there << SLOW_STEPS) <= here);
+    if (is_avoided && is_felt) || (SLOW_STEPS..LATE_STEPS).any(is_late) {
+        let (here, there) = first_ms?;
         let what = format!("is slow: a first token takes {here} ms, at the others {there} ms");
         return Some((&kinds::ENDPOINT_SLOW, what));
     }

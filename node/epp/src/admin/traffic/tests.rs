@@ -130,6 +130,14 @@ fn each_trouble_of_a_gateway_is_named_within_one_window() {
 }
 
 #[test]
+fn one_late_answer_counts_only_where_picks_have_found_the_engine_slow() {
+    let mut pool = JudgedPool::new();
+    pool.after(5, |_| {});
+    assert_eq!(pool.after(1, |pool| pool.answer(0, 1, 7000)), "");
+    assert_eq!(pool.after(1, |pool| pool.at(0).reading().set_slowness(9.0)), "endpoint-slow");
+}
+
+#[test]
 fn an_engine_that_works_on_a_long_answer_does_not_hang() {
     let mut used = 0.1;
     check("", |pool| {
