@@ -114,9 +114,10 @@ impl FileChanges {
                 (self.report)(SourceUpdate::Refused);
                 let in_force = self.file.in_force().endpoints.len();
                 let remedy = error.remedy();
-                let cause = std::error::Error::source(&error).map(ToString::to_string);
                 tracing::error!(
-                    %error, cause, remedy, in_force,
+                    error = crate::logging::one_line(&error),
+                    remedy,
+                    in_force,
                     "endpoints file refused; the last good list stays in force"
                 );
             }
