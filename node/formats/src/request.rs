@@ -6,6 +6,7 @@
 )]
 
 mod body_encoding;
+mod charset;
 mod form;
 mod gather;
 mod grpc;
@@ -19,6 +20,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use self::{
+    charset::Charset,
     form::MultipartForm,
     gather::{Findings, Gatherer},
     model::ModelPlace,
@@ -31,6 +33,9 @@ use super::{
     canonical::unescape::Unescaper,
     json::{BodySpan, JsonNumber, Lexer, SyntaxError, TokenKind},
 };
+
+/// How much of a body in another charset is searched for its model. That is done at once, while other requests wait.
+const SEARCHED_BYTES_MAX: usize = 2 << 20;
 
 /// The parts of a request's body that a pick needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -127,7 +132,10 @@ impl Scanner {
         let unread = |unread| ScannedRequest { api, unread: Some(unread), ..Default::default() };
         if !self.is_json {
             return Ok(match self.declared {
-                BodyEncoding::Encoded => unread(Unread::Encoding),
+                BodyEncoding::Encoded => {
+                    let model = model_in_any_charset(api, chunks).unwrap_or_default();
+                    ScannedRequest { model, ..unread(Unread::Encoding) }
+                }
                 BodyEncoding::Form { boundary } if api == Api::Transcription => {
                     let MultipartForm { model, stream } = MultipartForm::read(&boundary, chunks);
                     ScannedRequest { api, model, stream, ..Default::default() }
@@ -147,8 +155,12 @@ impl Scanner {
                 _ => unread(Unread::Syntax),
             });
         }
+        if Charset::of(chunks) != (Charset::Utf8, 0) {
+            let model = model_in_any_charset(api, chunks).unwrap_or_default();
+            return Ok(ScannedRequest { model, ..unread(Unread::Syntax) });
+        }
         // Whether a server may read what this reader cannot.
-        let is_other = self.declared == BodyEncoding::Other || is_wide(chunks);
+        let is_other = self.declared == BodyEncoding::Other;
         let may_have_prompt = self.is_cut || api.refusal().is_none();
         // What follows cannot be read, but the server gets the model that was named before.
         let named = self.gatherer.named_model();
@@ -218,14 +230,31 @@ fn grpc_request(chunks: &[Bytes]) -> Option<ScannedRequest> {
     Some(ScannedRequest { api: Api::VllmGrpc, stream, prompts, unread, ..Default::default() })
 }
 
-/// Whether JSON begins with a byte order mark, or has letters of two bytes, as some servers allow.
-fn is_wide(chunks: &[Bytes]) -> bool {
-    let mut start = [b' '; 3];
-    start.iter_mut().zip(chunks.iter().flatten()).for_each(|(place, &byte)| *place = byte);
-    matches!(
-        start,
-        [0xef, 0xbb, 0xbf] | [0xfe, 0xff, _] | [0xff, 0xfe, _] | [0, b'{', _] | [b'{', 0, _]
-    )
+/// The model that a body names in JSON whose prompt is not read because of its charset.
+fn model_in_any_charset(api: Api, chunks: &[Bytes]) -> Option<Model> {
+    let (charset, mark_bytes) = Charset::of(chunks);
+    let bytes = chunks.iter().flatten().copied().take(SEARCHED_BYTES_MAX).skip(mark_bytes.into());
+    // The syntax of JSON is ASCII. With one byte for each unit, offsets in this tell those in the body.
+    let mut narrow = charset.units(bytes).map(|unit| u8::try_from(unit).unwrap_or(b'?'));
+    let mut scanner = Scanner::new(api);
+    while scanner.is_json && scanner.wrong.is_none() {
+        let piece: Vec<u8> = narrow.by_ref().take(4 << 10).collect();
+        if piece.is_empty() {
+            break;
+        }
+        scanner.feed(&piece);
+    }
+    let (name, value) = scanner.gatherer.named_model()?;
+    let offset = |units: u64| u64::from(mark_bytes) + units * charset.unit_bytes();
+    let in_body = |span: BodySpan| BodySpan { start: offset(span.start), end: offset(span.end) };
+    let mut written = Vec::new();
+    let _ = ChunkReader::new(chunks).read(in_body(name?), |piece| {
+        written.extend_from_slice(piece);
+        ControlFlow::Continue(())
+    });
+    let text = [Bytes::from(charset.decode(written))];
+    let name = decode(&mut ChunkReader::new(&text), BodySpan { start: 0, end: u64::MAX });
+    Some(Model { name, place: Some(ModelPlace::Encoded(in_body(value), charset)) })
 }
 
 /// The text between two quotes, as Go decodes it.

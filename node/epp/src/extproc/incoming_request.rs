@@ -294,8 +294,10 @@ impl IncomingBody {
             Some(_) => api,
             None => return Self::NoParser { path: path.to_owned() },
         };
-        let [content_type, encoding] =
-            ["content-type", "content-encoding"].map(|name| headers.text(name).unwrap_or_default());
+        let content_type = headers.text("content-type").unwrap_or_default();
+        // SGLang has a header of its own.
+        let encoding =
+            first_text(headers, &["content-encoding", "x-body-compressed"]).unwrap_or_default();
         let declared = BodyEncoding::by(content_type, encoding);
         Self::Reading(Box::new(Scanner::of_declared(api, declared)))
     }
@@ -345,7 +347,10 @@ fn new_request_id(random: &mut fastrand::Rng) -> String {
 #[cfg(test)]
 mod tests {
     use convoy_picking::config::{ConfigSource, Overrides, load};
+    use convoy_proto::ext_proc::{HttpBody, ProcessingRequest, processing_request::Request};
     use convoy_system::clock;
+    use prost::Message as _;
+    use prost_types::Struct;
 
     use super::*;
 
@@ -365,6 +370,33 @@ mod tests {
             record.priority
         };
         assert_eq!((priority("chat"), priority("other")), (5, 0));
+    }
+
+    #[test]
+    fn metadata_that_is_repeated_is_not_read_again() {
+        let naming = |endpoint: &str| {
+            let hint = Struct { fields: [(names::SUBSET.to_owned(), endpoint.into())].into() };
+            let mut message = ProcessingRequest {
+                request: Some(Request::RequestBody(HttpBody::default())),
+                ..ProcessingRequest::default()
+            };
+            let metadata = message.metadata_context.get_or_insert_default();
+            metadata.filter_metadata.insert("envoy.lb.subset_hint".to_owned(), hint);
+            convoy_proto::hot::decode(message.encode_to_vec().into()).unwrap().metadata
+        };
+        let (mut record, mut random) =
+            (RequestRecord::new(clock::now()), fastrand::Rng::with_seed(7));
+        let mut request = IncomingRequest::new(
+            HeaderList::default(),
+            IncomingBody::None,
+            &mut record,
+            &mut random,
+        );
+        let are_read = ["10.0.0.1", "10.0.0.1", "10.0.0.2"].map(|endpoint| {
+            request.read_subset(&naming(endpoint)).unwrap();
+            request.subset.take().is_some()
+        });
+        assert_eq!(are_read, [true, false, true]);
     }
 
     fn built_in() -> Checked {

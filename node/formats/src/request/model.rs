@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use super::charset::Charset;
 use crate::{body::ChunkReader, json::BodySpan};
 
 /// The requested model and its position in the body.
@@ -19,6 +20,8 @@ pub struct Model {
 pub(super) enum ModelPlace {
     /// The whole value of the last `model` key, quotes included, whatever its type.
     Value(BodySpan),
+    /// The same in a body that may not be UTF-8.
+    Encoded(BodySpan, Charset),
     /// Nowhere. This is the offset at which a `model` key can be inserted: right after the opening brace.
     Members(u64),
     /// The text of a form's field.
@@ -30,15 +33,16 @@ impl Model {
     /// is shared. `None` if the body has no place for one.
     pub fn rewrite(&self, chunks: &[Bytes], model: &str) -> Option<Vec<Bytes>> {
         let quoted = || serde_json::Value::from(model).to_string();
-        let (cut, written) = match self.place? {
-            ModelPlace::Value(value) => (value, quoted()),
+        let (cut, written): (_, Bytes) = match self.place? {
+            ModelPlace::Value(value) => (value, quoted().into()),
+            ModelPlace::Encoded(value, charset) => (value, charset.encode(quoted())),
             ModelPlace::Members(at) => {
                 let comma = if is_end_of_object(chunks, at) { "" } else { "," };
-                (BodySpan { start: at, end: at }, format!("\"model\":{}{comma}", quoted()))
+                (BodySpan { start: at, end: at }, format!("\"model\":{}{comma}", quoted()).into())
             }
-            ModelPlace::Field(text) => (text, model.to_owned()),
+            ModelPlace::Field(text) => (text, model.to_owned().into()),
         };
-        let mut written = Some(Bytes::from(written));
+        let mut written = Some(written);
         let mut rewritten = Vec::with_capacity(chunks.len() + 2);
         let mut base = 0;
         for chunk in chunks {

@@ -167,6 +167,7 @@ async fn what_cannot_be_read_is_picked_for_and_counted() {
     let rows = [
         ("path", "/v1/audio/speech", ("accept", "*"), "x"),
         ("encoding", "/v1/chat/completions", ("content-encoding", "gzip"), "\u{1f}"),
+        ("encoding", "/v1/chat/completions", ("x-body-compressed", "zstd"), "("),
         ("encoding", "/v1/completions", ("content-type", "application/json; charset=utf-16"), "x"),
         ("syntax", "/v1/completions", ("content-type", "text/plain"), "x"),
         ("syntax", "/v1/messages", ("content-type", "application/json"), "x"),

@@ -206,6 +206,31 @@ fn a_body_that_a_server_may_read_in_another_way_is_not_refused() {
 }
 
 #[test]
+fn a_model_is_rewritten_in_the_charset_of_its_body() {
+    let charsets: [fn(&str) -> Vec<u8>; 3] = [
+        |text| text.as_bytes().to_vec(),
+        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ];
+    for (encode, mark) in charsets.into_iter().flat_map(|one| [(one, ""), (one, "\u{feff}")]) {
+        // In UTF-16 one byte of the bullet is that of a quote.
+        let body = |model: &str| {
+            encode(&format!(r#"{mark}{{"messages":[{{"content":"•😀é"}}],"model":"{model}"}}"#))
+        };
+        for (declared, size) in [(BodyEncoding::Json, 3), (BodyEncoding::Encoded, 1000)] {
+            let chunks: Vec<_> = body(r"店\/a").chunks(size).map(Bytes::copy_from_slice).collect();
+            let mut scanner = Scanner::of_declared(Api::Chat, declared);
+            for chunk in &chunks {
+                scanner.feed(chunk);
+            }
+            let model = scanner.finish(&chunks).expect("accepted").model;
+            assert_eq!(model.name, "店/a", "{chunks:?}");
+            assert_eq!(model.rewrite(&chunks, "llamä").expect("named").concat(), body("llamä"));
+        }
+    }
+}
+
+#[test]
 fn an_image_generation_needs_a_prompt() {
     accepted(
         Api::Images,
