@@ -336,3 +336,17 @@ fn the_help_flag_is_accepted_in_any_position() {
         assert_eq!(invoked(form), Ok(Invocation::Help), "{form:?}");
     }
 }
+
+#[test]
+fn plugins_that_count_requests_are_named_when_no_response_is_observed() {
+    let text = "--config-text=apiVersion: llm-d.ai/v1alpha1\nkind: EndpointPickerConfig\n\
+                plugins: [{type: active-request-scorer}, {type: queue-scorer}]";
+    let is_named = |observation: &str| {
+        let settings = settings(&["--pool-name=pool", text, "--response-observation", observation]);
+        let (source, overrides) = (&settings.configuration, &settings.scraping.overrides);
+        let checked = convoy_picking::config::load(source, overrides, &convoy_plugins::PLUGINS);
+        let notices = settings.notices_with(&checked.unwrap());
+        notices.iter().any(|notice| notice.contains("leaves active-request-scorer without effect"))
+    };
+    assert_eq!(["off", "0.1", "full"].map(is_named), [true, false, false]);
+}
