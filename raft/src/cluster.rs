@@ -20,6 +20,7 @@ mod state;
 
 mod driver;
 
+mod older_disks;
 mod probe;
 
 mod status;
@@ -216,6 +217,8 @@ enum DriverCommand {
     Probed(Box<Hello>),
     Offered(Box<forming::Offer>, oneshot::Sender<forming::OfferAnswer>),
     Apply(Application, oneshot::Sender<Result<Seat, NotSeated>>),
+    /// The leader of this log lacks entries that this replica has applied.
+    Forked(Generation),
     Leave,
     Stop,
 }

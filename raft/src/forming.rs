@@ -26,6 +26,8 @@
 //! log was given since the fork ([`LongWork::Join`]). A replica joins a lower generation only if it has seen no leader
 //! of its own or a higher one for the limit.
 //!
+//! **A log that may have two continuations** is replaced without grants: see [`FormingEvent::Doubted`].
+//!
 //! **Two clusters of one pool become one**: see `forming::merging`.
 
 mod events;
@@ -144,6 +146,7 @@ impl Forming {
             FormingEvent::Configured(configured) => self.configured = configured,
             FormingEvent::Held { own, others } => self.held = HeldStates::new(own, others),
             FormingEvent::Spoiled => self.on_spoiled(&mut effects),
+            FormingEvent::Doubted(generation) => self.on_doubted(generation, &mut effects),
             FormingEvent::Leaving => self.leaving = true,
         }
         effects

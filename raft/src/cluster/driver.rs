@@ -125,6 +125,7 @@ impl<S: Storage> ReplicaDriver<S> {
         let others = self.peers.values().filter_map(|peer| peer.held).collect();
         self.step(FormingEvent::Held { own: self.shared.held_state(), others }).await?;
         self.step(FormingEvent::Seen(statuses)).await?;
+        self.check_age_of_disk().await?;
         if self.work.is_none() {
             self.work = self.audit_work();
         }
@@ -176,6 +177,10 @@ impl<S: Storage> ReplicaDriver<S> {
                 }
             }
             DriverCommand::Apply(application, answer) => self.admit(application, answer),
+            DriverCommand::Forked(generation) => {
+                tracing::warn!(%generation, "the leader lacks committed entries, since disks are older copies");
+                self.step(FormingEvent::Doubted(generation)).await?;
+            }
             DriverCommand::Leave | DriverCommand::Stop => {}
         }
         Ok(())
@@ -204,6 +209,7 @@ impl<S: Storage> ReplicaDriver<S> {
             && !self.holds(seat)
         {
             self.make_log(seat).await?;
+            self.may_be_outdated = false;
         }
         if let Some(record) = persist {
             let home = self.home.clone();

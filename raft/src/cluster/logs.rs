@@ -38,7 +38,12 @@ impl<S: Storage> ReplicaDriver<S> {
     /// Opens the store of a seat that was left, to read its state.
     pub(super) async fn hold(&mut self, seat: &Seat) -> Result<(), DriverError> {
         match self.open(seat).await? {
-            SeatOpening::Opened(opened) => self.current = Some(opened),
+            SeatOpening::Opened(mut opened) => {
+                let machine = StateMachine::new(opened.applier.clone());
+                let applied = machine.apply_committed(&mut opened.log).await;
+                self.current = Some(opened);
+                applied.map_err(|source| DriverError::Log { seat: describe(seat), source })?;
+            }
             SeatOpening::Forgotten => self.pending.push_back(FormingEvent::Spoiled),
         }
         Ok(())
@@ -76,6 +81,18 @@ impl<S: Storage> ReplicaDriver<S> {
         let raft = Runtime::scope(self.config.random.u64(..), starting).await;
         let raft = raft.map_err(|fault| fatal(fault.to_string()))?;
         self.storage.started(&held.log);
+        if self.may_be_outdated {
+            // Metrics are empty until the engine has run.
+            let members = raft
+                .with_raft_state(|state| state.membership_state.effective().membership().clone());
+            let members = members.await.map_err(|fault| fatal(fault.to_string()))?;
+            let has_others = self.config.peers.is_some() || 1 < members.nodes().count();
+            self.may_be_outdated = has_others && members.voter_ids().eq([seat.id]);
+        }
+        if self.may_be_outdated {
+            // It has applied what is committed. The next round of probes decides how that goes on.
+            return raft.shutdown().await.map_err(|fault| fatal(fault.to_string()));
+        }
         let alone = raft
             .metrics()
             .borrow_watched()

@@ -104,7 +104,11 @@ impl SharedCluster {
                 self.addressed(to)?.raft.pre_vote(request).await.map_err(failed)?,
             )),
             WireQuestion::Entries { to, request } => {
-                let appended = self.addressed(to)?.raft.append_entries(*request).await;
+                let seated = self.addressed(to)?;
+                if self.notices_fork(&seated, &request) {
+                    return Err(QuestionRefused::WrongTarget);
+                }
+                let appended = seated.raft.append_entries(*request).await;
                 Ok(WireAnswer::Entries(appended.map_err(failed)?))
             }
             WireQuestion::TransferLeader { to, request } => {
@@ -146,7 +150,7 @@ impl SharedCluster {
         if own == to { Ok(seated) } else { Err(QuestionRefused::WrongTarget) }
     }
 
-    async fn take_entries(&self, mut frames: Frames) -> Result<Frames, LinkError> {
+    async fn take_entries(self: Arc<Self>, mut frames: Frames) -> Result<Frames, LinkError> {
         let first = frames.next().await.ok_or(LinkError::Closed)??;
         let EntriesFrame::To(to) = decode(&first, FRAME_BYTES_MAX)? else {
             return Err(unexpected("target of entries"));
@@ -165,6 +169,10 @@ impl SharedCluster {
                     None
                 }
             })
+        });
+        let checked = Arc::downgrade(&seated);
+        let requests = requests.take_while(move |request| {
+            ready(checked.upgrade().is_some_and(|seated| !self.notices_fork(&seated, request)))
         });
         // No random numbers are used there.
         let appending = async { seated.raft.stream_append(requests) };

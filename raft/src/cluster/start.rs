@@ -38,20 +38,23 @@ fn own_record(
 ) -> Result<FormingRecord, DataDirectoryError> {
     let mut disk = || DiskId(config.random.u128(..));
     let record = match (home.load_or_set_aside()?, home.other_owner(&config.name)?) {
-        // Two replicas with one id would vote twice. A replica without peers cannot be a second one.
-        (Some(record), Some(owner)) if config.peers.is_some() => {
-            tracing::error!(
-                owner,
-                name = %config.name,
-                directory = %home.path().display(),
-                "the data directory belongs to another replica, so this one joins as new; give each replica its \
-                 own, and keep its name"
-            );
+        // Two replicas with one id would vote twice, and take each other for themselves.
+        (Some(record), Some(owner)) => {
+            // The single pod of a Deployment has another name at each start.
+            if config.peers.is_some() {
+                tracing::error!(
+                    owner,
+                    name = %config.name,
+                    directory = %home.path().display(),
+                    "the data directory belongs to another replica, so this one joins as new; give each replica its \
+                     own, and keep its name"
+                );
+            }
             let record = record.taken_over(disk());
             home.save(&record)?;
             record
         }
-        (Some(record), _) => record,
+        (Some(record), None) => record,
         (None, _) => {
             let record = FormingRecord::of_empty_disk(disk());
             home.save(&record)?;

@@ -91,6 +91,8 @@ pub(super) struct ReplicaDriver<S: Storage> {
     pub(super) audit: Audit,
     /// This replica leads, and its machine differs from the others'.
     pub(super) diverged: bool,
+    /// The log is the one that was found at the start, and no other voter would notice if that is an older copy.
+    pub(super) may_be_outdated: bool,
     /// The last term whose leader was found to be gone.
     pub(super) gone_leader_term: Option<u64>,
     pub(super) fast_probes_until: Duration,
@@ -156,6 +158,7 @@ impl<S: Storage> ReplicaDriver<S> {
             join_failure: None,
             audit: Audit::default(),
             diverged: false,
+            may_be_outdated: true,
             gone_leader_term: None,
             fast_probes_until: FAST_PROBES_MAX,
             probed_since: Duration::ZERO,

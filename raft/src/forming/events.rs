@@ -86,6 +86,9 @@ pub enum FormingEvent {
     Held { own: Option<HeldState>, others: Vec<HeldState> },
     /// The state on this disk can no longer be trusted.
     Spoiled,
+    /// The log of this generation may have another continuation than this replica's. Its state goes on in a generation of
+    /// the same number, which needs no grants: that is higher than this one, and lower than any that is granted after it.
+    Doubted(Generation),
     /// This replica will stop soon.
     Leaving,
 }

@@ -144,6 +144,25 @@ impl Forming {
         }
     }
 
+    pub(super) fn on_doubted(&mut self, doubted: Generation, effects: &mut Effects) {
+        let seat = self.record.inside().filter(|seat| seat.generation == doubted);
+        let (Some(seat), FormingPhase::Watching) = (seat.cloned(), &self.phase) else { return };
+        // Two copies of one disk must not draw the same, and there has to be room for many more steps.
+        let Some(random) = doubted.random.checked_add(self.random.u32(1..).into()) else { return };
+        let generation = Generation { random, ..doubted };
+        let former = self.settings.name.clone();
+        effects.act = Some(LongWork::Found(Offer {
+            grant: Grant { cluster: seat.cluster, generation, former },
+            round: OfferRound::Grant,
+            pool: self.settings.pool.clone(),
+            declared: seat.declared,
+            position: self.position,
+        }));
+        self.record.standing = DiskState::Left(seat);
+        (effects.stop, effects.persist) = (true, Some(self.record.clone()));
+        (self.phase, self.led) = (FormingPhase::Founding { number: generation.number }, None);
+    }
+
     pub(super) fn on_offer(&mut self, now: Duration, offer: &Offer, effects: &mut Effects) {
         let verdict = match self.denies(now, offer) {
             Some(denied) => OfferVerdict::Denied(denied),

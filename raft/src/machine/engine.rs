@@ -14,7 +14,7 @@ use openraft::{
     EntryPayload, Membership as EngineMembership, OptionalSend, RaftSnapshotBuilder, Snapshot,
     SnapshotPolicy,
     alias::{CommittedLeaderIdOf, SnapshotOf},
-    storage::{EntryResponder, RaftStateMachine},
+    storage::{EntryResponder, RaftLogReader as _, RaftLogStorage, RaftStateMachine},
     vote::RaftLeaderId,
 };
 use tracing::Instrument as _;
@@ -53,6 +53,24 @@ pub struct SnapshotBuilder {
 impl StateMachine {
     pub fn new(applier: Applier) -> Self {
         Self { applier }
+    }
+
+    /// Applies what `log` knows as committed, as an engine does at its start.
+    pub(crate) async fn apply_committed(
+        &self,
+        log: &mut impl RaftLogStorage<Types>,
+    ) -> io::Result<()> {
+        let applied = self.applier.reading().load().applied;
+        let (Some(applied), Some(last)) = (applied, log.read_committed().await?) else {
+            return Ok(());
+        };
+        let mut reader = log.get_log_reader().await;
+        for from in (applied.index + 1..=last.index).step_by(HANDED_OVER_MAX) {
+            let end = (from + HANDED_OVER_MAX as u64).min(last.index + 1);
+            let entries = reader.try_get_log_entries(from..end).await?;
+            self.applier.apply(entries.into_iter().map(committed).collect()).await?;
+        }
+        Ok(())
     }
 }
 

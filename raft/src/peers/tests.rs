@@ -71,6 +71,13 @@ fn the_declared_number_counts_this_replica_once() {
 }
 
 #[test]
+fn an_address_is_the_same_however_it_is_written() {
+    assert_eq!(address("[::ffff:10.0.0.9]:9010"), address("10.0.0.9:9010"));
+    assert_eq!(address("[FD00:0:0::0001]:9010"), address("[fd00::1]:9010"));
+    assert_eq!(address("EPP-0.epp.svc.:9010"), address("epp-0.epp.svc:9010"));
+}
+
+#[test]
 fn all_addresses_may_change_at_once() {
     let mut book = AddressBook::new(Some(&"dns:epp:9010".parse().unwrap()));
     let now = Duration::ZERO;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use convoy_raft::cluster::Cluster;
+use convoy_raft::{cluster::Cluster, identity::ReplicaName};
 
 use crate::{
     clusters::{REFORM_TIMEOUT, SETTLE_TIMEOUT, has, propose, settle, sighted, write},
@@ -131,5 +131,89 @@ fn of_three_never_both_sides_of_a_partition_have_a_leader() {
             simulation.net.heal();
             simulation.eventually(REFORM_TIMEOUT, Simulation::is_settled).await;
         });
+    });
+}
+
+#[test]
+fn two_of_three_form_though_the_list_names_them_in_another_way() {
+    simulate(1, 3, async |mut simulation| {
+        (simulation.declared, simulation.adds_own) = (4, true);
+        simulation.start(0);
+        simulation.start(1);
+        simulation.eventually(SETTLE_TIMEOUT, Simulation::is_settled).await;
+        assert!(simulation.running().all(|(_, one)| one.view().declared == 3));
+    });
+}
+
+#[test]
+fn replicas_that_all_get_other_names_keep_their_index() {
+    for count in [1, 3] {
+        simulate(1, count, async |mut simulation| {
+            simulation.start_all();
+            settle(&simulation).await;
+            fill(&simulation, 0, 20).await;
+            settle(&simulation).await;
+            for of in 0..usize::from(count) {
+                simulation.kill(of).await;
+                simulation.replicas[of].name = ReplicaName::new(format!("other-{of}")).unwrap();
+            }
+            simulation.start_all();
+            let has_index = |all: &Simulation| {
+                all.is_settled() && all.running().all(|(_, one)| memberships(one) == 20)
+            };
+            simulation.eventually(REFORM_TIMEOUT, has_index).await;
+        });
+    }
+}
+
+/// Has all but one replica, the leader among them, come back with disks from before the index was filled. Returns the
+/// remaining one, which is down.
+async fn restore_all_but_one(simulation: &mut Simulation) -> usize {
+    let all = 0..simulation.replicas.len();
+    simulation.start_all();
+    settle(simulation).await;
+    for of in all.clone() {
+        simulation.kill(of).await;
+        simulation.back_up(of);
+    }
+    simulation.start_all();
+    settle(simulation).await;
+    // The copies do not know of this election, nor of the one before.
+    for of in all.clone() {
+        simulation.kill(of).await;
+    }
+    simulation.start_all();
+    settle(simulation).await;
+    fill(simulation, 0, 20).await;
+    settle(simulation).await;
+    let kept = (simulation.leader().unwrap() + 1) % all.end;
+    for of in all.clone() {
+        simulation.kill(of).await;
+    }
+    for of in all.filter(|&of| of != kept) {
+        simulation.restore(of);
+        simulation.start(of);
+    }
+    kept
+}
+
+#[test]
+fn what_a_quorum_on_older_disks_forgot_comes_back_from_the_replica_that_has_it() {
+    for_seeds("what_a_quorum_on_older_disks_forgot_comes_back", 2, |seed| {
+        for (count, is_late) in [(2, false), (2, true), (3, false), (3, true)] {
+            simulate(seed, count, async |mut simulation| {
+                let kept = restore_all_but_one(&mut simulation).await;
+                if is_late {
+                    simulation.eventually(SETTLE_TIMEOUT, leads).await;
+                }
+                simulation.start(kept);
+                let has_index = |all: &Simulation| {
+                    all.is_settled() && all.running().all(|(_, one)| memberships(one) == 20)
+                };
+                simulation.eventually(REFORM_TIMEOUT, has_index).await;
+                let digests = simulation.digests().await;
+                assert!(digests.iter().all(|digest| *digest == digests[0]));
+            });
+        }
     });
 }

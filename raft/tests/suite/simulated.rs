@@ -34,6 +34,8 @@ pub(crate) struct Simulation {
     random: fastrand::Rng,
     /// The number of replicas that those are started with which start from now on.
     pub(crate) declared: u16,
+    /// Whether that number counts each replica beside those that are listed.
+    pub(crate) adds_own: bool,
     directory: tempfile::TempDir,
 }
 
@@ -67,6 +69,7 @@ pub(crate) fn simulate<F: Future<Output = ()>>(
             names: None,
             random: fastrand::Rng::with_seed(seed),
             declared: count,
+            adds_own: false,
             directory,
         };
         test(simulation).await;
@@ -115,7 +118,7 @@ impl Simulation {
             name: replica.name.clone(),
             pool: "pool".into(),
             declared,
-            adds_own: false,
+            adds_own: self.adds_own,
             advertised: replica.address.clone(),
             peers: Some(peers),
             place: StoreLocation::Directory(replica.directory.clone()),
@@ -202,13 +205,17 @@ impl Simulation {
     /// Keeps a copy of the disk of a replica that does not run.
     pub(crate) fn back_up(&self, of: usize) {
         assert!(self.replicas[of].running.is_none(), "stop it first");
-        self.copy_disk(&self.replicas[of].directory, &self.directory.path().join("backup"));
+        self.copy_disk(&self.replicas[of].directory, &self.backup(of));
     }
 
     /// Gives a replica the copy that was kept.
     pub(crate) fn restore(&mut self, of: usize) {
         self.wipe(of);
-        self.copy_disk(&self.directory.path().join("backup"), &self.replicas[of].directory);
+        self.copy_disk(&self.backup(of), &self.replicas[of].directory);
+    }
+
+    fn backup(&self, of: usize) -> PathBuf {
+        self.directory.path().join(format!("backup-{of}"))
     }
 
     fn copy_disk(&self, from: &Path, to: &Path) {
