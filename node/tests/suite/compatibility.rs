@@ -10,7 +10,6 @@ use convoy_plugins::PLUGINS;
 /// The names, by kind.
 const NAMES: &str = include_str!("compatibility/names.txt");
 
-const CONFIGURATION: &str = include_str!("../../../docs/configuration.md");
 const PLUGIN_GUIDE: &str = include_str!("../../../docs/plugins.md");
 const METRICS: &str = include_str!("../../../docs/metrics.md");
 const FLOW_CONTROL: &str = include_str!("../../../docs/flow-control.md");
@@ -34,7 +33,8 @@ enum Found {
 
 fn flag(name: &str) -> Found {
     let row = format!("| `--{name}` |");
-    let Some(row) = CONFIGURATION.lines().find(|line| line.starts_with(&row)) else {
+    let flags = convoy_epp::command_line::flags_table();
+    let Some(row) = flags.lines().find(|line| line.starts_with(&row)) else {
         return Found::Missing;
     };
     let meaning = row.trim_end_matches(" |").rsplit(" | ").next().unwrap();

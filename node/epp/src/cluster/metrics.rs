@@ -43,7 +43,7 @@ impl ClusterMetrics {
         }
         let help = "Entries that this replica wrote to the log as the leader, by outcome";
         registry.register("convoy_raft_entries_written", help, metrics.entries.clone());
-        let help = "Sightings and changes in those entries";
+        let help = "Prompts and changes in those entries";
         registry.register("convoy_raft_items_written", help, metrics.items.clone());
         let help = "Time from writing an entry to its commit";
         registry.register("convoy_raft_commit_seconds", help, metrics.commit.clone());

@@ -119,7 +119,7 @@ impl LinkMetrics {
         );
         registry.register(
             "convoy_replica_hints",
-            "Batches of hints, by outcome",
+            "Batches of recent prompts between replicas, by outcome",
             self.hints.clone(),
         );
         registry.register(

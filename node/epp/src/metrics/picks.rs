@@ -87,7 +87,7 @@ impl PickMetrics {
     pub fn register_prefixes(&self, registry: &mut Registry, kind: &'static str, name: &str) {
         let labels = [("plugin_name", name.to_owned().into()), ("plugin_type", kind.into())]
             .map(|(label, value)| (label.into(), value));
-        let help = "Holdings (block and endpoint) in the prefix index.";
+        let help = "Pairs of a block and an endpoint in the prefix index.";
         labelled(registry, &labels, "prefix_indexer_size", help, &self.index_size);
         let help = "Share of the prompt's blocks that the picked endpoint is believed to hold.";
         labelled(registry, &labels, "prefix_indexer_hit_ratio", help, &self.hit_ratio);

@@ -126,32 +126,31 @@ impl PrefixMetrics {
         registry.register("convoy_index_commands_applied", help, metrics.applied.clone());
         let help = "Commands that the prefix index refused, by reason";
         registry.register("convoy_index_commands_refused", help, metrics.refused.clone());
-        let help = "Holdings evicted from the prefix index";
+        let help = "Pairs of a block and an endpoint evicted from the prefix index";
         registry.register("convoy_index_evicted", help, metrics.evicted.clone());
         let help = "Distinct blocks in the prefix index";
         registry.register("convoy_index_blocks", help, metrics.blocks.clone());
         let help = "Memory of the prefix index, including its free space";
         registry.register("convoy_index_bytes", help, metrics.bytes.clone());
-        let help = "Sightings that did not reach the prefix index, by reason";
+        let help = "Prompts that did not reach the prefix index, by reason";
         registry.register("convoy_sightings_dropped", help, metrics.dropped.clone());
-        let help =
-            "Sightings that picks missed until the overlay had applied them, since too many waited";
+        let help = "Recent prompts that picks missed for a moment, since too many waited";
         registry.register("convoy_overlay_shed", help, metrics.shed.clone());
-        let help = "Commands applied to the overlay";
+        let help = "Changes to the index of recent prompts";
         registry.register("convoy_overlay_commands_applied", help, metrics.overlay_applied.clone());
-        let help = "Commands that the overlay refused, by reason";
+        let help = "Changes that the index of recent prompts refused, by reason";
         registry.register("convoy_overlay_commands_refused", help, metrics.overlay_refused.clone());
-        let help = "Holdings in the overlay, the index of recent sightings of all replicas";
+        let help = "Pairs of a block and an endpoint in the index of recent prompts";
         registry.register("convoy_overlay_memberships", help, metrics.overlay_memberships.clone());
-        let help = "Memory of the overlay";
+        let help = "Memory of the index of recent prompts";
         registry.register("convoy_overlay_bytes", help, metrics.overlay_bytes.clone());
-        let help = "Sightings of this replica that the replicated index does not have yet, and \
+        let help = "Prompts of this replica that the replicated index does not have yet, and \
                     those of running requests";
         registry.register("convoy_sightings_pending", help, metrics.pending.clone());
-        let help = "Batches of sightings that this replica proposed to the log, by outcome; \
+        let help = "Batches of prompts that this replica proposed to the log, by outcome; \
                     failed ones are proposed again";
         registry.register("convoy_raft_proposals", help, metrics.proposals.clone());
-        let help = "Time from a pick until the other replicas are sent a hint of it";
+        let help = "Time from a pick until the other replicas are told of it";
         registry.register("convoy_sighting_hinted_seconds", help, metrics.by_hint.clone());
         let help = "Time from a pick until the replicated index has it";
         registry.register("convoy_sighting_replicated_seconds", help, metrics.by_log.clone());

@@ -249,7 +249,7 @@ fn names(value: &serde_json::Value, path: &str, found: &mut BTreeSet<String>) {
             names(value, &format!("{path}{dot}{name}"), found);
         }
     } else if let Some(items) = value.as_array() {
-        assert!(!items.is_empty(), "{path} has nothing to show its names by");
+        found.extend(items.is_empty().then(|| format!("{path}[]")));
         for item in items {
             names(item, &format!("{path}[]"), found);
         }
@@ -260,7 +260,7 @@ fn names(value: &serde_json::Value, path: &str, found: &mut BTreeSet<String>) {
 
 #[tokio::test]
 async fn the_document_names_every_field() {
-    let document = include_str!("../../../../docs/operations.md");
+    let document = include_str!("../../../../docs/admin-port.md");
     let picker = Picker::start(Setup::default()).await;
     ask(&picker, "one").await;
     for path in ["/v1/status", "/v1/picks", "/v1/history"] {
@@ -268,7 +268,7 @@ async fn the_document_names_every_field() {
             serde_json::from_slice(&get(&picker, path).await.body).unwrap();
         let mut found = BTreeSet::new();
         names(&answer, "", &mut found);
-        let section = document.split(&format!("\n### `{path}`")).nth(1).unwrap();
+        let section = document.split(&format!("\n## `{path}`")).nth(1).unwrap();
         let section = section.split("\n##").next().unwrap();
         let rows = section.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         assert_eq!(rows.map(str::to_owned).collect::<BTreeSet<_>>(), found, "{path}");

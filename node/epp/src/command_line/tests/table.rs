@@ -40,7 +40,9 @@ fn the_flags_are_documented() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
     let page = std::fs::read_to_string(path).unwrap();
     let (above, found) = page.split_once(MARK).expect("the mark before the tables");
-    let expected = flags_table();
+    // Those without effect are in docs/compatibility.md.
+    let expected: String =
+        flags_table().split_inclusive('\n').filter(|row| !row.contains("| No effect")).collect();
     if env::var_os("CONVOY_WRITE").is_some() {
         std::fs::write(path, format!("{above}{MARK}{expected}")).unwrap();
     } else {
