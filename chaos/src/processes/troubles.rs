@@ -17,7 +17,7 @@ const WELL_TIME: Duration = Duration::from_secs(20);
 
 /// Something that goes wrong with `server-3`, with `epp-3` or with the gateway.
 #[derive(Clone, Copy, Debug)]
-pub struct Trouble {
+pub struct StagedTrouble {
     pub name: &'static str,
     cause: Option<Cause>,
     /// The first line has one of these.
@@ -36,7 +36,7 @@ const AWAY: &[&str] = &[
     "reaches none",
 ];
 
-pub const TROUBLES: [Trouble; 16] = [
+pub const TROUBLES: [StagedTrouble; 16] = [
     trouble("server-fails", Cause::Fails, &["server-3 is failing"], &[ERRORS]),
     trouble("server-slow", Cause::Slow, &["server-3 is slow"], REPLACED),
     trouble("server-hangs", Cause::Hangs, &["server-3 hangs"], &[]),
@@ -52,7 +52,7 @@ pub const TROUBLES: [Trouble; 16] = [
     trouble("gateway-without-tls", Cause::NoTls, &["they use no TLS"], &[]),
     trouble("picks-ignored", Cause::IgnoresPicks, &["does not follow picks"], &[]),
     trouble("no-bodies", Cause::NoBodies, &["sends no bodies"], &[]),
-    Trouble { name: "none", cause: None, named: &[], meanwhile: &[] },
+    StagedTrouble { name: "none", cause: None, named: &[], meanwhile: &[] },
 ];
 
 const fn trouble(
@@ -60,8 +60,8 @@ const fn trouble(
     cause: Cause,
     named: &'static [&'static str],
     meanwhile: &'static [&'static str],
-) -> Trouble {
-    Trouble { name, cause: Some(cause), named, meanwhile }
+) -> StagedTrouble {
+    StagedTrouble { name, cause: Some(cause), named, meanwhile }
 }
 
 /// What was said of a trouble.
@@ -75,7 +75,7 @@ pub struct TroubleReport {
     pub wrong: BTreeSet<String>,
 }
 
-impl Trouble {
+impl StagedTrouble {
     /// Starts all processes, causes the trouble and watches. Without a cause it watches for `quiet_time`.
     pub async fn run(self, quiet_time: Duration) -> Result<TroubleReport, ProcessesError> {
         let mut stage = TroubleStage::start(self.cause).await?;

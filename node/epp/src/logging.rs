@@ -294,7 +294,7 @@ impl Visit for EventFields {
 
 /// An error with its causes. The mistakes of a file have a line each, which a log would show escaped.
 pub fn one_line(error: &(impl std::error::Error + 'static)) -> String {
-    convoy_system::chain(error).replace("\n  ", " | ")
+    chain(error).replace("\n  ", " | ")
 }
 
 #[cfg(test)]

@@ -12,12 +12,14 @@ impl Sources {
         let silent = view.silent.iter().map(|one| (one.address.to_string(), one.why.clone()));
         let refusals = self.log.links().map(|links| links.refusals(now));
         let scrapes = &self.limits.scrapes;
+        let age_max_ms = self.service.behaviour.load_age_max.as_millis();
         let look = self.look.0.load();
         let troubled = status.endpoints.iter().filter(|endpoint| endpoint.problem.is_some());
         let of_endpoints = troubled.filter_map(|one| look.traffic.of_endpoints.get(&one.address));
         let (all, others) = (look.replicas.iter(), look.replicas.iter().skip(1));
         Facts {
             siblings,
+            late_loads_ms: age_max_ms..4 * age_max_ms,
             was_whole: 0 < look.grace_looks,
             silent: silent.collect(),
             refusals: refusals.unwrap_or_default(),

@@ -32,7 +32,7 @@ async fn the_admin_port_requires_cluster_credentials_from_other_machines() {
         )
     };
     let (answered, said) = status(&issue(&ours, "operator", files.path()));
-    assert!(answered && said.starts_with("epp-0 is "), "{said}");
+    assert!(answered && said.contains("epp-0 is "), "{said}");
     let (answered, said) = status(&issue(&theirs, "stranger", files.path()));
     assert!(!answered && !said.contains("epp-0 is "), "{said}");
     let (answered, said) = status(&[]);

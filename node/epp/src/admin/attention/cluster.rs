@@ -101,8 +101,14 @@ fn peers(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
         let replica = silent.find(|one| one.address.as_ref().is_some_and(|at| is_of(at, peer)));
         replica.map_or_else(|| format!("at {peer}"), |replica| replica.name.clone())
     };
-    // What refuses, or is refused, is not silent.
-    let answers = |address: &str| facts.refusals.iter().any(|(peer, _)| is_of(address, peer));
+    // What refuses, is refused or takes part is not silent.
+    let answers = |address: &str| {
+        facts.refusals.iter().any(|(peer, _)| is_of(address, peer))
+            || cluster
+                .replicas
+                .iter()
+                .any(|one| one.alive && one.address.as_deref() == Some(address))
+    };
     for (address, why) in
         facts.silent.iter().filter(|(address, _)| !facts.was_whole && !answers(address))
     {

@@ -6,7 +6,7 @@ mod pool;
 
 mod cluster;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use convoy_proto::admin::{ActorStatus, BoundStatus, ProblemStatus, StatusReport};
 
@@ -46,6 +46,8 @@ pub(super) struct Facts {
     pub(super) merged: u64,
     /// The cluster had a leader and all its replicas a few seconds ago.
     pub(super) was_whole: bool,
+    /// Ages of loads that picks do not use any more, and that a late page or two explain.
+    pub(super) late_loads_ms: Range<u128>,
     /// What the last requests show.
     pub(super) of_traffic: Vec<Problem>,
     /// Other replicas that cannot keep their log, and why.

@@ -11,7 +11,7 @@ pub(super) fn find(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem
             "the list of endpoints is invalid; the last valid one stays in force, and the log says why",
         ));
     }
-    endpoints(&status.endpoints, status.queue.is_some(), found);
+    endpoints(&status.endpoints, status.queue.is_some(), facts, found);
     if let Some(connections) = facts.scrapes_max {
         found.push(kinds::SCRAPES_IN_TURN.problem(format!(
             "metrics pages are read in turn, over {connections} connections: the process may open too few files"
@@ -33,7 +33,12 @@ pub(super) fn find(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem
     }));
 }
 
-fn endpoints(endpoints: &[EndpointStatus], requests_wait: bool, found: &mut Vec<Problem>) {
+fn endpoints(
+    endpoints: &[EndpointStatus],
+    requests_wait: bool,
+    facts: &Facts,
+    found: &mut Vec<Problem>,
+) {
     let so = if requests_wait { "requests wait for one" } else { "every request is refused" };
     if endpoints.is_empty() {
         found.push(kinds::POOL_EMPTY.problem(format!("the pool has no endpoints, so {so}")));
@@ -56,7 +61,8 @@ fn endpoints(endpoints: &[EndpointStatus], requests_wait: bool, found: &mut Vec<
         let EndpointStatus { waiting, running, kv_used, .. } = endpoint;
         let is_unknown = waiting.is_none() && running.is_none() && kv_used.is_none();
         let hangs = endpoint.problem.as_deref() == Some(kinds::ENDPOINT_HANGS.name);
-        endpoint.ready && is_unknown && !is_gone(endpoint) && !hangs
+        let is_late = endpoint.age_ms.is_some_and(|age| facts.late_loads_ms.contains(&age.into()));
+        endpoint.ready && is_unknown && !is_late && !is_gone(endpoint) && !hangs
     };
     let unknown: Vec<_> = endpoints.iter().filter(is_unknown).collect();
     if let Some(first) = unknown.first() {

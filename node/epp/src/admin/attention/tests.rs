@@ -343,6 +343,13 @@ fn a_replica_that_was_there_a_moment_ago_is_no_problem_yet() {
 }
 
 #[test]
+fn a_late_page_is_no_problem_yet() {
+    let mut status = well();
+    lose_load(&mut status.endpoints[1]);
+    assert_eq!(problems(&status, &Facts { late_loads_ms: 1..4, ..Facts::default() }), []);
+}
+
+#[test]
 fn the_problem_of_one_replica_does_not_hide_that_of_another() {
     let log_troubles = vec![("b".into(), "no space".into())];
     assert_eq!(without_c(Facts { log_troubles, ..Facts::default() }).len(), 2);

@@ -78,7 +78,10 @@ impl EndpointHistory {
         if self.endpoint.in_flight.same(&member.endpoint.in_flight) {
             return false;
         }
-        let has_restarted = self.endpoint.key == member.endpoint.key && self.progress.is_some();
+        // Counts also begin anew when the book restarts, which names no other incarnation.
+        let PoolEndpoint { key, incarnation, .. } = &*member.endpoint;
+        let is_other = incarnation.is_some() && *incarnation != self.endpoint.incarnation;
+        let has_restarted = is_other && *key == self.endpoint.key && self.progress.is_some();
         *self = Self {
             restart_looks: if has_restarted { RESTART_LOOKS } else { 0 },
             ..Self::new(member)

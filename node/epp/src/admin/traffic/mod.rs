@@ -88,7 +88,8 @@ impl TrafficJudge {
         }
         added.endpoints.retain(|_, sums| sums.0.iter().any(|sum| 0 < *sum));
         self.looks.truncate(WINDOW_LOOKS - 1);
-        self.looks.push_front(added);
+        // What the first look finds may be of any age.
+        self.looks.push_front(if self.looks.is_empty() { TrafficWindow::default() } else { added });
         TrafficWindow::sum(&self.looks)
     }
 

@@ -159,7 +159,8 @@ fn a_problem_outlasts_its_requests_until_the_endpoint_answers_well() {
 fn a_restart_ends_older_problems_and_is_told_for_a_minute() {
     let mut pool = JudgedPool::new();
     pool.after(5, |pool| pool.answer(0, 2, 7000));
-    Arc::make_mut(&mut pool.view.members[0].endpoint).in_flight = InFlight::default();
+    let restarted = Arc::make_mut(&mut pool.view.members[0].endpoint);
+    (restarted.in_flight, restarted.incarnation) = (InFlight::default(), Some("2".into()));
     assert_eq!(pool.after(15, |_| {}), "endpoint-restarted");
     assert_eq!(pool.look(), "");
 }
