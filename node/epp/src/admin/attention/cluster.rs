@@ -101,13 +101,12 @@ fn peers(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
         let replica = silent.find(|one| one.address.as_ref().is_some_and(|at| is_of(at, peer)));
         replica.map_or_else(|| format!("at {peer}"), |replica| replica.name.clone())
     };
+    let takes_part = |address: &str| {
+        cluster.replicas.iter().any(|one| one.alive && one.address.as_deref() == Some(address))
+    };
     // What refuses, is refused or takes part is not silent.
     let answers = |address: &str| {
-        facts.refusals.iter().any(|(peer, _)| is_of(address, peer))
-            || cluster
-                .replicas
-                .iter()
-                .any(|one| one.alive && one.address.as_deref() == Some(address))
+        takes_part(address) || facts.refusals.iter().any(|(peer, _)| is_of(address, peer))
     };
     for (address, why) in
         facts.silent.iter().filter(|(address, _)| !facts.was_whole && !answers(address))
@@ -115,17 +114,25 @@ fn peers(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
         let what = format!("{address} in --cluster-peers leads to no other replica: {why}");
         found.push(kinds::ADDRESS_SILENT.problem(what).about([name_at(address)]));
     }
-    // Where a missing replica is among them, the rest are its calls from elsewhere, or those of this replica to itself.
+    // Where a missing replica is among them, the rest are its calls from elsewhere. This replica calls itself, too.
     let is_replica = |peer: &str| cluster.replicas.iter().any(|one| one.name == name_at(peer));
     let has_replica = facts.refusals.iter().any(|(peer, _)| is_replica(peer));
     let mut refused = BTreeMap::<_, BTreeSet<_>>::new();
-    for (peer, why) in facts.refusals.iter().filter(|(peer, _)| is_replica(peer) == has_replica) {
+    for (peer, why) in facts
+        .refusals
+        .iter()
+        .filter(|(peer, _)| is_replica(peer) == has_replica && !takes_part(peer))
+    {
         refused.entry(why).or_default().insert(name_at(peer));
     }
     let refused = refused.into_iter().map(|(why, names)| {
         let shown: Vec<_> = names.iter().take(REFUSALS_MAX).map(String::as_str).collect();
         let what = format!("no link with the replica {}: {why}", shown.join(" and "));
-        kinds::REPLICA_REFUSED.problem(what).about(names)
+        // The address of a replica is known only once it has answered.
+        let unplaced = cluster.replicas.iter().filter(|one| !one.alive && one.address.is_none());
+        kinds::REPLICA_REFUSED
+            .problem(what)
+            .about(names.into_iter().chain(unplaced.map(|one| one.name.clone())))
     });
     let ignored = facts.ignored.iter().map(|what| kinds::REPLICA_REFUSED.problem(what));
     found.extend(ignored.chain(refused).take(REFUSALS_MAX));

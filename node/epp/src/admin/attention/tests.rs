@@ -350,6 +350,14 @@ fn a_late_page_is_no_problem_yet() {
 }
 
 #[test]
+fn a_replica_that_is_refused_from_its_start_does_not_blame_the_others() {
+    let mut status = well();
+    with_replicas(&mut status, 3, &[voter("a", true, "0"), voter("b", false, "0")]);
+    let facts = Facts { refusals: vec![("b:9010".into(), "expired".into())], ..Facts::default() };
+    assert_eq!(entries(problems(&status, &facts), false).len(), 1);
+}
+
+#[test]
 fn the_problem_of_one_replica_does_not_hide_that_of_another() {
     let log_troubles = vec![("b".into(), "no space".into())];
     assert_eq!(without_c(Facts { log_troubles, ..Facts::default() }).len(), 2);
