@@ -33,6 +33,13 @@ def with_replicas(image, **flags):
 
 def install(image, chart, **flags):
     """Installs or updates a chart with an image and flags of the picker."""
+    recipe = f"--values={DEPLOY}/recipes/istio/values.yaml"
+    settings = image_settings(image, **flags)
+    cluster.helm("upgrade", "--install", RELEASE, chart, "--namespace", NAMESPACE, recipe, *settings)
+
+
+def image_settings(image, **flags):
+    """The arguments of helm for an image and flags of the picker."""
     name, _, tag = image.rpartition(":")
     registry, _, repository = name.rpartition("/")
     # Little CPU is reserved, so that all fits on one node.
@@ -43,9 +50,7 @@ def install(image, chart, **flags):
         "resources.requests.cpu": "50m",
     }
     values |= {f"flags.{name.replace('_', '-')}": value for name, value in flags.items()}
-    settings = [f"--set=router.epp.{name}={value}" for name, value in values.items()]
-    recipe = f"--values={DEPLOY}/recipes/istio/values.yaml"
-    cluster.helm("upgrade", "--install", RELEASE, chart, "--namespace", NAMESPACE, recipe, *settings)
+    return [f"--set=router.epp.{name}={value}" for name, value in values.items()]
 
 
 def until_it_answers(address):

@@ -37,7 +37,10 @@ impl ApiBackoff {
     /// than `retry_after`, for which the server asked.
     pub(crate) fn delay(&mut self, is_refusal: bool, retry_after: Duration) -> Duration {
         let may_end_soon = self.kind.is_required() && !is_refusal;
-        let delay = self.next.min(if may_end_soon { OUTAGE_MAX } else { REFUSED_MAX });
+        // These are versions of one resource, which is asked for no more often than others.
+        let is_one_of_two = matches!(self.kind, Kind::ObjectiveV1 | Kind::ObjectiveV1Alpha2);
+        let refused_max = if is_one_of_two { 2 * REFUSED_MAX } else { REFUSED_MAX };
+        let delay = self.next.min(if may_end_soon { OUTAGE_MAX } else { refused_max });
         self.next = delay.saturating_mul(2);
         let jitter = JITTER * self.random.f64();
         let delay = delay.mul_f64(1.0 - JITTER + 2.0 * jitter);

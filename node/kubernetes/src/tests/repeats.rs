@@ -46,6 +46,14 @@ async fn what_is_denied_or_undefined_is_hardly_asked_for_after_ten_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_resource_with_two_versions_is_asked_for_no_more_often() {
+    let server = server(&["a"]);
+    server.fault(OBJECTIVES, Some(ApiFault::Refused(403)));
+    let asked = asked_in_an_hour(&server, &mut Followed::start(&server), OBJECTIVES).await;
+    assert!(2 * asked < 20, "{asked} times for one version");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refusal_is_told_once_however_often_it_is_repeated() {
     for fault in [ApiFault::Refused(403), ApiFault::WatchRefused(403), ApiFault::WatchRefused(410)]
     {
