@@ -10,8 +10,10 @@ use super::{
     release::{BEFORE_ROLL_OUT, ROLLED_OUT, Release},
 };
 
-/// Operators make mistakes in histories from this one on. Not all combinations of them are survived.
-const MISTAKES_FROM: u64 = 1_000_000;
+/// Whether operators make mistakes in the history of `seed`.
+pub fn has_mistakes(seed: u64) -> bool {
+    Course::of(seed, false) == Course::Mistaken
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Course {
@@ -33,7 +35,7 @@ impl Course {
             // Waits for room would last longer than they may, on a replica that cannot answer.
             0 | 8 if !has_flow_control => Self::Halted,
             14 => Self::RolledOut,
-            3 | 5 | 12 if MISTAKES_FROM <= seed => Self::Mistaken,
+            3 | 5 | 12 => Self::Mistaken,
             _ => Self::Usual,
         }
     }

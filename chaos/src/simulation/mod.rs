@@ -55,6 +55,8 @@ mod scaling;
 
 mod course;
 
+pub use course::has_mistakes;
+
 mod release;
 
 mod entropy;

@@ -4,13 +4,9 @@
 use std::{
     fs::File,
     io::{self, Read as _, Seek as _},
-    ops::Range,
     path::Path,
     process::{Command, Output, Stdio},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Mutex, PoisonError},
     thread,
     time::Duration,
 };
@@ -36,17 +32,15 @@ pub struct SeedReport {
 /// once as `jobs` says. `progress` hears of each as it ends. The reports are in the order of the seeds.
 pub fn run_all(
     (program, flags): (&Path, &[String]),
-    seeds: Range<u64>,
+    seeds: impl Iterator<Item = u64> + Send,
     jobs: usize,
     progress: impl Fn(&SeedReport) + Sync,
 ) -> io::Result<Vec<SeedReport>> {
-    let (next, reports) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
+    let (seeds, reports) = (Mutex::new(seeds), Mutex::new(Vec::new()));
     let work = || -> io::Result<()> {
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if !seeds.contains(&seed) {
-                return Ok(());
-            }
+            let next = seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let Some(seed) = next else { return Ok(()) };
             let mut replay = Command::new(program);
             replay.args(["replay", &seed.to_string(), "--output=json"]).args(flags);
             let report = read(seed, finished(&mut replay)?)?;

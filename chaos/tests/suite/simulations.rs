@@ -24,7 +24,7 @@ fn a_seed_makes_one_history() {
 }
 
 /// Seeds that broke a promise, and what was wrong.
-const REGRESSIONS: [(u64, &str); 13] = [
+const REGRESSIONS: [(u64, &str); 14] = [
     (2, "replicas that were fewer than before did not form a cluster again"),
     (57, "a replica without a leader forgot the sightings of model servers that had restarted"),
     (61, "a log that began without endpoints refused the sightings that an older log still had"),
@@ -36,6 +36,7 @@ const REGRESSIONS: [(u64, &str); 13] = [
     (1128, "sightings were lost that later ones overtook while the leader changed"),
     (1489, "what only the last leader had written was lost with its disk"),
     (1563, "a replica whose disk was full left its sightings to a leader that was gone"),
+    (1_000_284, "the only voter of a restored backup gave committed positions to other entries"),
     (
         771_000_618,
         "replicas that were added during a partition formed a cluster that refused the first one",
