@@ -19,21 +19,21 @@ use super::socket::ConnectionFlags;
 pub(super) struct BodyCut;
 
 type NextPiece =
-    Pin<Box<dyn Future<Output = (PieceSource, Option<Result<Bytes, BodyCut>>)> + Send>>;
+    Pin<Box<dyn Future<Output = (BodySource, Option<Result<Bytes, BodyCut>>)> + Send>>;
 
 /// The body of a response.
 pub(super) enum ResponseBody {
     /// Sent at once, with its length.
     Whole(Bytes),
     /// Sent piece by piece.
-    Source(PieceSource),
+    Source(BodySource),
     /// Sent piece by piece, while waiting for the next piece.
     Under(NextPiece),
     Ended,
 }
 
 /// Where the pieces of a body come from.
-pub(super) enum PieceSource {
+pub(super) enum BodySource {
     Tokens(Box<TokenStream>),
     /// One piece, and then a reset or, without flags, the end of the connection.
     Half(Option<Bytes>, Option<Arc<ConnectionFlags>>),
@@ -95,7 +95,7 @@ impl TokenStream {
     }
 }
 
-impl PieceSource {
+impl BodySource {
     async fn next(&mut self) -> Option<Result<Bytes, BodyCut>> {
         match self {
             Self::Tokens(stream) => stream.next().await,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::StatusCode;
 
 use super::answers::{AnswerHead, Events};
-use super::body::{PieceSource, ResponseBody, TokenStream};
+use super::body::{BodySource, ResponseBody, TokenStream};
 use super::counters::Finish;
 use super::engine::SequenceRequest;
 use super::openai::{self, Call, ErrorAnswer, TextApi};
@@ -65,7 +65,7 @@ pub(super) async fn generate(
     if call.stream {
         let events = Events::new(answer, call.stream_usage);
         let stream = TokenStream { handle, events, reset_after_tokens, flags, is_complete: false };
-        let body = ResponseBody::Source(PieceSource::Tokens(Box::new(stream)));
+        let body = ResponseBody::Source(BodySource::Tokens(Box::new(stream)));
         return Ok(Generated { body, is_stream: true });
     }
     let whole = whole_answer(handle, &answer, &flags).await?;
@@ -92,9 +92,9 @@ async fn whole_answer(
     Ok(answer.whole(&reached).into())
 }
 
-fn half(mut whole: Bytes, flags: Arc<ConnectionFlags>) -> PieceSource {
+fn half(mut whole: Bytes, flags: Arc<ConnectionFlags>) -> BodySource {
     let half = whole.split_to(whole.len() / 2);
-    PieceSource::Half(Some(half), Some(flags))
+    BodySource::Half(Some(half), Some(flags))
 }
 
 /// One request for each choice of each prompt.

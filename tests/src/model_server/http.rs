@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::body::{PieceSource, ResponseBody};
+use super::body::{BodySource, ResponseBody};
 use super::control::{ControlCommand, RequestVerdict, SimulatedPage};
 use super::generate;
 use super::openai::{ErrorAnswer, TextApi};
@@ -248,7 +248,7 @@ async fn metrics(
         SimulatedPage::Truncated => {
             let page = shared.metrics_page();
             let half = Bytes::from(page).split_to(page_half(shared));
-            ResponseBody::Source(PieceSource::Half(Some(half), Some(Arc::clone(flags))))
+            ResponseBody::Source(BodySource::Half(Some(half), Some(Arc::clone(flags))))
         }
         SimulatedPage::Huge => huge(shared),
     };
@@ -267,7 +267,7 @@ fn huge(shared: &SharedModelServer) -> ResponseBody {
     let line = "vllm:filler_total{engine=\"0\",model_name=\"made to be too large\"} 1.0\n";
     let piece = Bytes::from(line.repeat(HUGE_PIECE_LINES));
     let last = Some(shared.metrics_page().into());
-    ResponseBody::Source(PieceSource::Repeat { piece, times: HUGE_PIECES, last })
+    ResponseBody::Source(BodySource::Repeat { piece, times: HUGE_PIECES, last })
 }
 
 fn models(shared: &SharedModelServer) -> Value {
