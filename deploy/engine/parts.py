@@ -90,12 +90,12 @@ class Engine(Process):
 def gateway(options, servers):
     """Runs the example's picker and Envoy for the two ports `servers`. Yields the ports for clients and for operators."""
     folder = pathlib.Path(tempfile.mkdtemp(dir=options.folder))
-    clients, picker, admin = free_port(), free_port(), free_port()
-    ports = {"8080": clients, "9002": picker, "8000": servers[0], "8001": servers[1]}
+    clients, picker, health, admin = (free_port() for _ in range(4))
+    ports = {"8080": clients, "9002": picker, "9003": health, "8000": servers[0], "8001": servers[1]}
     for path in "example/epp.yaml", "example/endpoints.yaml", "envoy/envoy.yaml":
         text = re.sub("|".join(ports), lambda found: str(ports[found[0]]), (DEPLOY / path).read_text())
         (folder / pathlib.Path(path).name).write_text(text.replace("0.0.0.0", "127.0.0.1"))
-    epp = [options.epp, "--config-file=epp.yaml", "--data-dir=data", f"--grpc-port={picker}", "--grpc-health-port=0"]
+    epp = [options.epp, "--config-file=epp.yaml", "--data-dir=data", f"--grpc-port={picker}", f"--grpc-health-port={health}"]
     epp += ["--metrics-port=0", f"--admin-listen=127.0.0.1:{admin}"]
     envoy = [options.envoy, "--config-path", "envoy.yaml", "--concurrency", 1, "--disable-hot-restart"]
     with Process(epp, folder / "epp.log", folder) as epp:
