@@ -163,11 +163,9 @@ impl TokenLengths {
 
     /// What this replica has observed, for the others.
     pub fn told(&self) -> Vec<ModelText> {
-        let told = |(model, sums): (&Box<str>, &TextSums)| ModelText {
-            model: model.to_string(),
-            sums: sums.to_array().to_vec(),
-        };
-        self.lock().own.iter().map(told).collect()
+        let learned = self.lock();
+        let sums = learned.own.iter().map(|(model, sums)| (model, sums.to_array().to_vec()));
+        sums.map(|(model, sums)| ModelText { model: model.to_string(), sums }).collect()
     }
 
     /// Takes what the replica that began at `start` has observed, for what it said before.
@@ -236,12 +234,12 @@ impl PublishedRates {
         let rates = |one: &TokenRates, other: &TokenRates| {
             differs(one.ascii, other.ascii, RATE_STEP) || differs(one.other, other.other, RATE_STEP)
         };
-        let of_model = |(model, now): (&Box<str>, &TokenRates)| {
+        let of_model = |model: &str, now: &TokenRates| {
             before.models.get(model).is_none_or(|before| rates(before, now))
         };
         differs(before.bytes_per_token, self.bytes_per_token, RATE_STEP)
             || rates(&before.all, &self.all)
-            || self.models.iter().any(of_model)
+            || self.models.iter().any(|(model, now)| of_model(model, now))
     }
 }
 

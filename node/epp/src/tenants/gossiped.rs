@@ -59,10 +59,10 @@ impl GossipedTenants {
         let take = |account: Arc<TenantAccount>| {
             (account.requests.take_untold(), account.tokens.take_untold(), account)
         };
-        let changed: Vec<_> = self.accounts.take_changed().into_iter().map(take).collect();
+        let news: Vec<_> = self.accounts.take_changed().into_iter().map(take).collect();
         // One that reads nothing is told the whole state when it does again.
         for UntoldCharges(untold) in replicas.filter(|untold| untold.0.len() <= ACCOUNTS_MAX) {
-            for (requests, tokens, account) in &changed {
+            for (requests, tokens, account) in &news {
                 let before = untold.get(&account.tenant).map_or(Some([0, 0]), |one| one.charged);
                 let charged = before.map(|before| [before[0] + requests, before[1] + tokens]);
                 untold.insert(
