@@ -139,7 +139,10 @@ impl Reporter {
     pub(super) fn on_refusal(&mut self, record: &RequestRecord) {
         let Some(refusal) = &record.refusal else { return };
         self.recorder(record).failed(refusal.failure(), 1);
-        self.service.streams.fault(GatewayFault::Refused);
+        // These two are what the operator or the client has asked for.
+        if !matches!(refusal, RequestRefusal::OverLimit(_) | RequestRefusal::NotCached) {
+            self.service.streams.fault(GatewayFault::Refused);
+        }
         if let RequestRefusal::Wait(_) | RequestRefusal::OverLimit(_) = refusal {
             self.service.recent_picks.push(record, None, &mut self.recent_picks);
         }

@@ -56,6 +56,8 @@ fn report(namespace: &str, name: &str, status: &StatusReport, findings: &mut Clu
         let next = problem.map(|problem| problem.next.as_str());
         let next = next.filter(|next| !next.starts_with("eppctl check"));
         let shown = || format!("see {}", command(namespace, name));
+        let also = problem.iter().flat_map(|problem| &problem.consequences);
+        let what = also.fold(what.clone(), |all, one| format!("{all}; {one}"));
         findings.warning(format!("{name}: {what}"), next.map_or_else(shown, str::to_owned));
     }
 }

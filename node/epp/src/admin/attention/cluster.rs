@@ -19,10 +19,14 @@ pub(super) fn find(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem
         replicas(cluster, facts, found);
     }
     // A replica that keeps its log elsewhere takes part, so that explains nothing about others.
-    let own = (cluster.role != Role::Outside).then(|| status.replica.clone());
-    found.extend(
-        cluster.log_trouble.clone().map(|what| kinds::LOG_MISPLACED.problem(what).about(own)),
-    );
+    let own = cluster.log_trouble.clone().map(|what| kinds::LOG_MISPLACED.problem(what));
+    found.extend(own.map(|own| {
+        if cluster.role == Role::Outside {
+            own
+        } else {
+            own.about([status.replica.clone()]).without_consequences()
+        }
+    }));
     found.extend(facts.log_troubles.iter().map(|(name, what)| {
         kinds::LOG_MISPLACED.problem(format!("replica {name} says: {what}")).about([name.clone()])
     }));

@@ -21,6 +21,8 @@ pub(super) struct Problem {
     pub(super) what: String,
     /// The replicas or endpoints that it concerns; empty if it concerns all.
     pub(super) about: Vec<String>,
+    /// Whether problems of other kinds may follow from it.
+    has_consequences: bool,
 }
 
 /// What problems follow from and a status does not show.
@@ -128,13 +130,17 @@ pub(super) fn entries(problems: Vec<Problem>, in_kubernetes: bool) -> Vec<Proble
 
 impl ProblemKind {
     pub(super) fn problem(&'static self, what: impl Into<String>) -> Problem {
-        Problem { kind: self, what: what.into(), about: Vec::new() }
+        Problem { kind: self, what: what.into(), about: Vec::new(), has_consequences: true }
     }
 }
 
 impl Problem {
     pub(super) fn about(self, names: impl IntoIterator<Item = String>) -> Self {
         Self { about: names.into_iter().collect(), ..self }
+    }
+
+    fn without_consequences(self) -> Self {
+        Self { has_consequences: false, ..self }
     }
 
     /// Whether `other` follows from this one, or is the same at another replica or endpoint.
@@ -145,7 +151,9 @@ impl Problem {
         let mut rules = kinds::CONSEQUENCES.iter();
         let follows =
             rules.any(|(causes, then)| causes.contains(&self.kind) && then.contains(&other.kind));
-        follows && (self.about.is_empty() || other.about.iter().all(|one| self.about.contains(one)))
+        self.has_consequences
+            && follows
+            && (self.about.is_empty() || other.about.iter().all(|one| self.about.contains(one)))
     }
 }
 

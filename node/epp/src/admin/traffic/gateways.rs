@@ -14,6 +14,9 @@ use crate::{
 /// The weight of one look in what is usual, which so is of the last ten minutes.
 const LOOK_WEIGHT: f64 = 1.0 / 150.0;
 
+/// The same while errors have risen: they become usual after twenty minutes, when an alert has long fired.
+const RISEN_LOOK_WEIGHT: f64 = LOOK_WEIGHT / 5.0;
+
 /// The least and the greatest share of errors that passes for usual.
 const USUAL_ERRORS: (f64, f64) = (0.01, 0.1);
 
@@ -73,7 +76,9 @@ impl UsualTraffic {
             let what = "requests name an objective that does not exist; the log says which";
             found.push(kinds::OBJECTIVE_UNKNOWN.problem(what));
         }
-        if is_unusual(errors, requests, self.error_share.clamp(USUAL_ERRORS.0, USUAL_ERRORS.1)) {
+        let has_risen =
+            is_unusual(errors, requests, self.error_share.clamp(USUAL_ERRORS.0, USUAL_ERRORS.1));
+        if has_risen {
             let (failed, rejected) = (pool.of(AnswerSum::Failed), pool.of(AnswerSum::Rejected));
             found.push(kinds::ERRORS_RISEN.problem(format!(
                 "{errors} of {requests} requests ended in errors: {failed} with 5xx, {rejected} with 4xx, {refused} refused by the picker"
@@ -84,7 +89,8 @@ impl UsualTraffic {
             self.silent_looks = self.silent_looks.saturating_add(1);
         } else {
             self.silent_looks = 0;
-            self.error_share += LOOK_WEIGHT * (share(errors, requests) - self.error_share);
+            let weight = if has_risen { RISEN_LOOK_WEIGHT } else { LOOK_WEIGHT };
+            self.error_share += weight * (share(errors, requests) - self.error_share);
         }
         if SILENT_LOOKS <= self.silent_looks && BUSY_REQUESTS <= self.requests {
             let what = "no request has come for a minute or more, where there were many";

@@ -198,3 +198,9 @@ fn no_number_of_another_replica_overflows() {
     let found = pool.judge.judge(&pool.view, &TrafficWindow::sum([&window, &window]), true);
     assert_eq!(found.endpoints.len(), 3);
 }
+
+#[test]
+fn risen_errors_outlast_an_alert_of_five_minutes() {
+    let refuse = |pool: &mut JudgedPool| pool.faults[GatewayFault::Refused as usize] += 10;
+    assert_eq!(JudgedPool::new().after(150, refuse), "errors-risen");
+}
