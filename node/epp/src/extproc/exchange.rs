@@ -198,7 +198,7 @@ impl Exchange {
     ///
     /// Envoy does so when the client has gone. NGINX Gateway Fabric does so after each request, and never tells of the
     /// response.
-    pub fn on_half_close(&mut self) -> bool {
+    pub fn on_half_close(&mut self, context: &ThreadContext) -> bool {
         if self.caller.lets_streams_end {
             return false;
         }
@@ -206,7 +206,7 @@ impl Exchange {
         if !self.is_responding()
             && let Some(watch) = &mut self.watch
         {
-            watch.lose_sight();
+            watch.lose_sight(&context.service);
         }
         self.waits()
     }

@@ -184,6 +184,12 @@ impl OutcomeWatch {
         self.endpoint.in_flight.answers().add(sum, 1);
     }
 
+    /// The gateway will not show the answer, which is no fault of the endpoint's.
+    pub(super) fn lose_sight(mut self, service: &Service) {
+        confirm(&self.sightings, service);
+        self.phase = AnswerPhase::Over;
+    }
+
     fn fail(&mut self, error: AnswerError, service: &Service, now: Instant) {
         if let Some(prefixes) = &service.prefixes {
             for sighting in self.sightings.drain(..) {

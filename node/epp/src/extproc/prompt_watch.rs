@@ -73,6 +73,15 @@ impl PromptWatch {
         }
     }
 
+    /// The gateway will not show the answer: the prompt counts as read when its estimate is over.
+    pub(super) fn lose_sight(&mut self) {
+        if self.phase == PromptPhase::Unread {
+            self.abandon();
+            self.reader.in_flight.reading().started_unseen(self.reading.takes_s, self.sent_at);
+        }
+        self.phase = PromptPhase::Answered(self.sent_at);
+    }
+
     /// Takes a piece of a streamed answer.
     pub(super) fn on_piece(&mut self, now: Instant) {
         match self.phase {

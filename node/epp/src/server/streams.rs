@@ -256,7 +256,7 @@ impl ServedStreams {
         let unanswered = match &mut stream.serves {
             Serves::NoMessage => false,
             Serves::Exchange(exchange) => {
-                if exchange.on_half_close() {
+                if exchange.on_half_close(turn.context) {
                     return;
                 }
                 exchange.owes_request()

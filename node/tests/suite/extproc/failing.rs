@@ -4,6 +4,7 @@ use convoy_proto::{
     admin::{EndpointStatus, StatusReport},
     ext_proc::ProcessingRequest,
 };
+use convoy_tests::processes::eventually;
 
 use super::{
     admin,
@@ -12,7 +13,7 @@ use super::{
         END, MORE, request_body, request_headers, response_body, response_headers, text,
         with_metadata,
     },
-    picker::{ENDPOINT, Picker, Setup},
+    picker::{ENDPOINT, Picker, Setup, TEST_TIMEOUT},
 };
 
 const OTHER: &str = "192.168.1.3:8000";
@@ -121,4 +122,20 @@ async fn an_answer_is_believed_cached_with_its_prompt_unless_it_failed() {
         ask(&gateway, &letter.repeat(2), status("200")).await;
         picker.metric_becomes(HITS, &[], hits).await;
     }
+}
+
+#[tokio::test]
+async fn a_prompt_enters_the_log_behind_a_gateway_that_shows_no_answers() {
+    let picker = Picker::with_flags(&[]).await;
+    let gateway = picker.gateway().await.other_than_envoy();
+    let logged = eventually("a prompt in the index", TEST_TIMEOUT, async || {
+        let body = format!(r#"{{"model":"m","prompt":"{}"}}"#, "a".repeat(1024));
+        let mut stream = gateway.ask([request_headers(&[], MORE), request_body(body, END)]);
+        stream.half_close();
+        stream.rest().await;
+        let body = admin::get(&picker, "/v1/status").await.body;
+        let status: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        (status["index"]["memberships"] == 4).then_some(())
+    });
+    logged.await.unwrap();
 }

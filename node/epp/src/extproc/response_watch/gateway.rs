@@ -1,6 +1,7 @@
 //! What a watch means for the gateway, and the gateway for a watch.
 
 use super::ResponseWatch;
+use crate::extproc::service::Service;
 
 impl ResponseWatch {
     /// Whether the model's name is changed in the body.
@@ -9,7 +10,13 @@ impl ResponseWatch {
     }
 
     /// Counts the request as sent where it went, because the gateway will not tell of its response.
-    pub(in crate::extproc) fn lose_sight(&mut self) {
+    pub(in crate::extproc) fn lose_sight(&mut self, service: &Service) {
+        if let Some(outcome) = self.outcome.take() {
+            outcome.lose_sight(service);
+        }
+        if let Some(prompt) = &mut self.prompt {
+            prompt.lose_sight();
+        }
         if let Some(running) = self.running.take() {
             running.endpoint.in_flight.sent(running.tokens);
         }
