@@ -217,3 +217,20 @@ fn what_a_quorum_on_older_disks_forgot_comes_back_from_the_replica_that_has_it()
         }
     });
 }
+
+#[test]
+fn a_copy_of_another_s_disk_that_ran_without_peers_is_a_replica_of_its_own() {
+    simulate(1, 3, async |mut simulation| {
+        simulation.start_all();
+        settle(&simulation).await;
+        simulation.kill(1).await;
+        simulation.copy_from(1, 0);
+        (simulation.has_peers, simulation.declared) = (false, 1);
+        simulation.start(1);
+        simulation.eventually(REFORM_TIMEOUT, |all| all.cluster(1).view().led).await;
+        simulation.kill(1).await;
+        (simulation.has_peers, simulation.declared) = (true, 3);
+        simulation.start(1);
+        settle(&simulation).await;
+    });
+}

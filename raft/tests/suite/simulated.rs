@@ -36,6 +36,8 @@ pub(crate) struct Simulation {
     pub(crate) declared: u16,
     /// Whether that number counts each replica beside those that are listed.
     pub(crate) adds_own: bool,
+    /// Without peers, those that start neither call others nor listen.
+    pub(crate) has_peers: bool,
     directory: tempfile::TempDir,
 }
 
@@ -70,6 +72,7 @@ pub(crate) fn simulate<F: Future<Output = ()>>(
             random: fastrand::Rng::with_seed(seed),
             declared: count,
             adds_own: false,
+            has_peers: true,
             directory,
         };
         test(simulation).await;
@@ -120,7 +123,7 @@ impl Simulation {
             declared,
             adds_own: self.adds_own,
             advertised: replica.address.clone(),
-            peers: Some(peers),
+            peers: self.has_peers.then_some(peers),
             place: StoreLocation::Directory(replica.directory.clone()),
             timing: ClusterTiming::default(),
             forming: forming::FormingTimeouts::default(),
@@ -139,7 +142,9 @@ impl Simulation {
             random: self.random.fork(),
         };
         let (cluster, driver) = start(config).unwrap();
-        self.net.listen(replica.address.clone(), Arc::new(cluster.clone()));
+        if self.has_peers {
+            self.net.listen(replica.address.clone(), Arc::new(cluster.clone()));
+        }
         let name = replica.name.clone();
         #[expect(clippy::disallowed_methods, reason = "the test supervises it")]
         let task = tokio::spawn(async move {
@@ -212,6 +217,12 @@ impl Simulation {
     pub(crate) fn restore(&mut self, of: usize) {
         self.wipe(of);
         self.copy_disk(&self.backup(of), &self.replicas[of].directory);
+    }
+
+    /// Gives a replica a copy of another one's disk.
+    pub(crate) fn copy_from(&mut self, of: usize, other: usize) {
+        self.wipe(of);
+        self.copy_disk(&self.replicas[other].directory, &self.replicas[of].directory);
     }
 
     fn backup(&self, of: usize) -> PathBuf {

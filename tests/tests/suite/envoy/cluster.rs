@@ -4,6 +4,7 @@
 //! one replica after the other.
 
 mod chats;
+mod flags;
 mod roll_out;
 mod under_load;
 

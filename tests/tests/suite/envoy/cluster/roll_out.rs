@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::super::load;
 use super::super::restarts::{FLAGS, STEADY_TIME, assert_all_served};
 use super::super::route::Route;
+use super::chats::ChatCluster;
 use super::under_load::{launch, publish, restart};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,8 +37,10 @@ async fn a_roll_out_and_a_rollback_lose_no_request_and_no_index() {
         cluster.set_binary(position, None).unwrap();
         restart(&route, &mut cluster, position).await;
     }
-    cluster.set_binary(leader, Some(previous)).unwrap();
-    restart(&route, &mut cluster, leader).await;
+    for position in 0..3 {
+        cluster.set_binary(position, Some(previous.clone())).unwrap();
+        restart(&route, &mut cluster, position).await;
+    }
     sleep(STEADY_TIME).await;
     let sent = load.stop().await;
     assert_all_served(&sent, &route.envoy.logged(sent.len()).await.unwrap());
@@ -46,4 +49,19 @@ async fn a_roll_out_and_a_rollback_lose_no_request_and_no_index() {
     let after = cluster.agreed().await.unwrap();
     assert_eq!((after.generation, after.voters.len()), (before.generation, 3));
     assert!(before.memberships < after.memberships);
+}
+
+#[tokio::test]
+async fn each_release_finds_the_prompts_that_the_other_one_sent() {
+    let previous = binaries::previous_epp().unwrap();
+    let mut chats = ChatCluster::of(3).await;
+    for (binary, when) in [(Some(previous), "after a rollback"), (None, "after a roll-out")] {
+        for position in 0..3 {
+            chats.cluster.set_binary(position, binary.clone()).unwrap();
+            chats.cluster.terminate(position).unwrap().ended().await.unwrap();
+            chats.start_missing().await;
+            chats.cluster.agreed().await.unwrap();
+        }
+        chats.continue_all(when).await;
+    }
 }

@@ -1,0 +1,26 @@
+//! Claims about replicas whose flags differ from those of their last start.
+
+use convoy_tests::cluster::{ClusterLaunch, LinkState, TestCluster};
+use convoy_tests::epp;
+use convoy_tests::scratch::ScratchDirectory;
+
+#[tokio::test]
+async fn one_of_three_that_starts_without_peers_leads_without_waiting_for_them() {
+    let scratch = ScratchDirectory::new("flags").unwrap();
+    epp::list_endpoints(scratch.path(), &[]).unwrap();
+    let three = ClusterLaunch {
+        replicas: 3,
+        links: LinkState::Mutual,
+        directory: scratch.path().to_owned(),
+        flags: vec!["--reform-after=10m".to_owned()],
+    };
+    let mut cluster = TestCluster::start(&three).await.unwrap();
+    cluster.agreed().await.unwrap();
+    for position in 0..3 {
+        cluster.kill(position).unwrap();
+    }
+
+    let one = ClusterLaunch { replicas: 1, links: LinkState::None, ..three };
+    let alone = TestCluster::start(&one).await.unwrap();
+    assert_eq!(alone.agreed().await.unwrap().voters.len(), 1);
+}
