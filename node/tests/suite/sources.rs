@@ -88,7 +88,8 @@ fn every_certificate_that_is_missing_or_has_expired_is_named() {
     let flags = "--validate-config --cert-path=. --metrics-cert-dir=. --replica-name=a --admin-listen=[::]:0 \
                  --cluster-cert=tls.crt --cluster-key=tls.key --cluster-ca=ca.crt";
     for fault in ["cannot read", "has expired"] {
-        let said = complaint(env!("CARGO_BIN_EXE_epp"), &Vec::from_iter(flags.split(' ')), &folder);
+        let said =
+            complaint(env!("CARGO_BIN_EXE_epp"), &flags.split(' ').collect::<Vec<_>>(), &folder);
         assert_eq!(said.lines().filter(|line| line.contains(fault)).count(), 3, "{said}");
         Authority::new().unwrap().issue_until("a", 2020, folder.path()).unwrap();
     }

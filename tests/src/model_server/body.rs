@@ -18,8 +18,7 @@ use super::socket::ConnectionFlags;
 #[error("the simulated server cut its response")]
 pub(super) struct BodyCut;
 
-type NextPiece =
-    Pin<Box<dyn Future<Output = (BodySource, Option<Result<Bytes, BodyCut>>)> + Send>>;
+type NextPiece = Pin<Box<dyn Future<Output = (BodySource, Option<Result<Bytes, BodyCut>>)> + Send>>;
 
 /// The body of a response.
 pub(super) enum ResponseBody {

@@ -136,17 +136,17 @@ impl TroubleStage {
             |from: &'static str, to| move |text: &mut String| *text = text.replacen(from, to, 1);
         match cause {
             TroubleCause::Fails => {
-                server.command(&ControlCommand::Error { status: 500, times: None }).await?
+                server.command(&ControlCommand::Error { status: 500, times: None }).await?;
             }
             TroubleCause::Slow => {
                 self.replace_server(&["--prefill-overhead=1s", "--inter-token-latency=200ms"])
-                    .await?
+                    .await?;
             }
             TroubleCause::Hangs => {
-                server.command(&ControlCommand::Hang { scope: Scope::Inference }).await?
+                server.command(&ControlCommand::Hang { scope: Scope::Inference }).await?;
             }
             TroubleCause::Unknown => {
-                self.start_envoy(|text| *text = text.replace(&listed(address, ""), "")).await?
+                self.start_envoy(|text| *text = text.replace(&listed(address, ""), "")).await?;
             }
             TroubleCause::Restarts => server.command(&ControlCommand::RestartEmpty {}).await?,
             TroubleCause::FullCache => {
@@ -190,15 +190,15 @@ impl TroubleStage {
             }
             // A socket without conditions is that of all connections.
             TroubleCause::NoTls => {
-                self.start_envoy(replace(" match: {plain: true}", " match: {}")).await?
+                self.start_envoy(replace(" match: {plain: true}", " match: {}")).await?;
             }
             TroubleCause::IgnoresPicks => {
                 self.start_envoy(replace("metadata: {key: envoy.lb", "metadata: {key: mistyped"))
-                    .await?
+                    .await?;
             }
             TroubleCause::NoBodies => {
                 self.start_envoy(replace("body_mode: FULL_DUPLEX_STREAMED", "body_mode: NONE"))
-                    .await?
+                    .await?;
             }
         }
         Ok(())

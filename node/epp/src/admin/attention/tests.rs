@@ -162,7 +162,7 @@ const CLUSTER: [Row; 15] = [
     (|s, _| s.cluster.declared = 3, &kinds::CUT_OFF, "this replica reaches none of the others"),
     (
         |_, facts| {
-            facts.configurations = [("a".into(), 1), ("b".into(), 2), ("c".into(), 1)].into()
+            facts.configurations = [("a".into(), 1), ("b".into(), 2), ("c".into(), 1)].into();
         },
         &kinds::CONFIGURATIONS_DIFFER,
         "the configuration of b differs from that of a, c",
