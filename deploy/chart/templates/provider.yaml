@@ -8,7 +8,7 @@
 {{- $policy = fromYaml (.Files.Get "files/several-replicas.yaml") | merge $policy }}
 {{- end }}
 {{- if .Values.provider.istio.http2KeepAlive }}
-{{- $keepalive := dict "http2KeepAlive" (dict "interval" "1s" "timeout" "1s") }}
+{{- $keepalive := dict "http2KeepAlive" (dict "interval" "250ms" "timeout" "1s") }}
 {{- $policy = mergeOverwrite $policy (dict "connectionPool" (dict "http" $keepalive)) }}
 {{- end }}
 apiVersion: networking.istio.io/v1

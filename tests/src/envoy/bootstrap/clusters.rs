@@ -83,8 +83,8 @@ fn discovered(name: &str, endpoints: &Path) -> Map<String, Value> {
     settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-/// The shipped `DestinationRule` in Envoy's terms: a replica is ejected for two seconds at its first reset, and when fewer
-/// than 34 % of the replicas are left, all are used again.
+/// The shipped `DestinationRule` in Envoy's terms, but quicker to use a replica again: it is ejected for two seconds at its
+/// first reset, and when fewer than 34 % of the replicas are left, all are used again.
 fn tuned(detection: Detection) -> Map<String, Value> {
     let balancing = json!({"healthy_panic_threshold": {"value": 34}});
     let balancing = match detection {
