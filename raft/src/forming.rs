@@ -342,6 +342,9 @@ impl Forming {
         if self.record.inside() == Some(&seat) {
             return;
         }
+        // A new log has as long to open as it had to form, or a slow disk would have one formed after the other.
+        let FormingTimeouts { promise, unled, .. } = self.settings.limits;
+        self.led_last += promise.saturating_sub(unled);
         self.position = None;
         self.led = None;
         self.record = self.record.with_seat(seat.clone());
