@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::fit::{Assumption, LeastSquares, PARTS};
+use super::fit::{Assumption, LeastSquares, PARTS, Parts};
 use crate::endpoints::{InFlight, Member, PoolSpeeds, PromptWork, ReadingNews, ReadingTimes, View};
 
 /// The seconds that one token of an answer is assumed to take.
@@ -44,6 +44,9 @@ const OWN_SECONDS_MIN: f64 = 2.0;
 /// Older seconds of reading count less from here on.
 const OWN_SECONDS_MAX: f64 = 30.0;
 
+/// How fast it is forgotten that an engine was slow: one that gets no requests cannot show that it has recovered.
+const SLOWNESS_KEPT: Duration = Duration::from_mins(1);
+
 /// Smaller differences between engines are noise, and would draw requests to single ones.
 const ALIKE: std::ops::RangeInclusive<f64> = 0.75..=1.33;
 
@@ -65,12 +68,12 @@ pub struct SpeedLearner {
     updated_at: Option<Instant>,
 }
 
-/// How long one engine read, and how long others would have.
+/// How long one engine read, and what. How long others would have is not kept: what is known of that changes.
 #[derive(Debug)]
 struct EngineTimes {
     life: InFlight,
     took_s: f64,
-    expected_s: f64,
+    parts: Parts,
 }
 
 #[derive(Debug, Default)]
@@ -135,14 +138,16 @@ impl SpeedLearner {
                 self.read(endpoint.slot, &endpoint.in_flight, &news.read);
             }
         }
+        self.engines.values_mut().for_each(|engine| engine.forget_slowness(elapsed));
         if has_read {
+            let fitted = self.fit.solve();
             [
                 self.speeds.prompt_s,
                 self.speeds.token_s,
                 self.speeds.kilopair_s,
                 self.output_token_s,
-            ] = self.fit.solve();
-            self.compare();
+            ] = fitted;
+            self.compare(fitted);
         }
         let estimated = self.estimated_slowdown(view, elapsed, now);
         self.speeds.slowdown = self.answers.slowdown(&all, elapsed).unwrap_or(estimated);
@@ -176,24 +181,25 @@ impl SpeedLearner {
         let engine = self.engines.entry(slot).or_insert_with(|| EngineTimes {
             life: life.clone(),
             took_s: 0.0,
-            expected_s: 0.0,
+            parts: [0.0; PARTS],
         });
         engine.took_s += took_s;
-        engine.expected_s += expected_s;
+        for (sum, part) in engine.parts.iter_mut().zip(parts) {
+            *sum += part;
+        }
         if OWN_SECONDS_MAX < engine.took_s {
-            let kept = OWN_SECONDS_MAX / engine.took_s;
-            (engine.took_s, engine.expected_s) = (OWN_SECONDS_MAX, engine.expected_s * kept);
+            engine.keep(OWN_SECONDS_MAX / engine.took_s);
         }
     }
 
     /// Compares the engines with each other.
-    fn compare(&self) {
+    fn compare(&self, fitted: Parts) {
         let known = self.engines.values().filter(|engine| OWN_SECONDS_MIN <= engine.took_s);
-        let mut ratios: Vec<f64> = known.clone().map(EngineTimes::ratio).collect();
+        let mut ratios: Vec<f64> = known.clone().map(|engine| engine.ratio(fitted)).collect();
         ratios.sort_unstable_by(f64::total_cmp);
         let Some(&median) = ratios.get(ratios.len().saturating_sub(1) / 2) else { return };
         for engine in known {
-            let slowness = engine.ratio() / median;
+            let slowness = engine.ratio(fitted) / median;
             let slowness = if ALIKE.contains(&slowness) { 1.0 } else { slowness };
             #[expect(
                 clippy::cast_possible_truncation,
@@ -206,8 +212,25 @@ impl SpeedLearner {
 }
 
 impl EngineTimes {
-    fn ratio(&self) -> f64 {
-        self.took_s / self.expected_s.max(f64::MIN_POSITIVE)
+    /// Its time over that of an engine which takes the `fitted` seconds for each part.
+    fn ratio(&self, fitted: Parts) -> f64 {
+        let expected_s: f64 = fitted.iter().zip(self.parts).map(|(takes, part)| takes * part).sum();
+        self.took_s / expected_s.max(SHORTEST_S)
+    }
+
+    fn forget_slowness(&mut self, elapsed: Duration) {
+        if self.life.reading().slowness() <= 1.0 {
+            return;
+        }
+        self.keep((-elapsed.as_secs_f64() / SLOWNESS_KEPT.as_secs_f64()).exp());
+        if self.took_s < OWN_SECONDS_MIN / 2.0 {
+            self.life.reading().set_slowness(1.0);
+        }
+    }
+
+    fn keep(&mut self, share: f64) {
+        self.took_s *= share;
+        self.parts = self.parts.map(|part| part * share);
     }
 }
 

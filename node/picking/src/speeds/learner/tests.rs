@@ -85,3 +85,29 @@ fn without_streams_a_pool_that_reads_half_of_its_time_is_half_as_fast() {
     let slowdown = learner.update(&world.view, world.now + Duration::from_secs(30)).slowdown;
     assert!((slowdown - 2.0).abs() < 0.01, "{slowdown}");
 }
+
+/// Two engines read one long prompt each in so many `seconds`, one after the other. Returns how slow they seem `later`.
+fn slowness_after(seconds: [u64; 2], later: Duration) -> Vec<f64> {
+    let (world, mut learner) = (World::of(&[unsampled(), unsampled()]), SpeedLearner::default());
+    let readings = world.view.members.iter().map(|member| member.endpoint.in_flight.reading());
+    let (work, mut now) = (PromptWork::of(12_000, 12_000), world.now);
+    for (reading, seconds) in readings.clone().zip(seconds) {
+        reading.started(work, now);
+        now += Duration::from_secs(seconds);
+        reading.read(work, now);
+        learner.update(&world.view, now);
+    }
+    learner.update(&world.view, now + later);
+    readings.map(|reading| reading.slowness().round()).collect()
+}
+
+#[test]
+fn the_engine_that_answers_first_is_not_blamed_for_wrong_assumptions() {
+    assert_eq!(slowness_after([3, 3], Duration::ZERO), [1.0, 1.0]);
+}
+
+#[test]
+fn a_slow_engine_that_gets_no_requests_is_tried_again_within_minutes() {
+    assert_eq!(slowness_after([3, 30], Duration::from_mins(1)), [1.0, 10.0]);
+    assert_eq!(slowness_after([3, 30], Duration::from_mins(4)), [1.0, 1.0]);
+}
