@@ -71,7 +71,7 @@ pub(in crate::admin) static ENDPOINTS_UNREADY: ProblemKind = ProblemKind {
 pub(in crate::admin) static ENDPOINTS_FAILING: ProblemKind = ProblemKind {
     name: "endpoints-failing",
     seen: "some endpoints fail requests, or refuse connections",
-    effect: "others serve them; one request in ten seconds at most tries a failing endpoint, which is used again once it answers",
+    effect: "others serve them, if any is left; one request every one to ten seconds tries a failing endpoint, which is used again once it answers",
     next: "read the log of the model server: kubectl logs POD",
 };
 
