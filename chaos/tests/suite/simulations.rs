@@ -77,12 +77,13 @@ fn a_bug_that_breaks_each_promise_is_found() {
     });
 }
 
-/// A history in which the number of replicas changes.
-const SCALED: u64 = 10;
+/// Histories in which the number of replicas changes. A loss shows only in those with a replica that outlives the faults.
+const SCALED: [u64; 4] = [42, 50, 10, 26];
 
 #[test]
 fn an_index_that_is_lost_when_the_number_of_replicas_changes_is_found() {
-    let broken = report(SCALED, &["--inject=C7".to_owned()]).broken;
+    let broken =
+        SCALED.into_iter().find_map(|seed| report(seed, &["--inject=C7".to_owned()]).broken);
     assert_eq!(broken.map(|(promise, _)| promise), Some("C7".to_owned()));
 }
 

@@ -108,7 +108,14 @@ impl Disks {
             let (left, faults) = (log.copy(), log.state().faults);
             let mut state = left.state();
             let last = state.entries.keys().next_back().copied().unwrap_or(0);
-            let kept = if faults.lies { 0 } else { random.u64(state.synced.min(last)..=last) };
+            let kept = if faults.lies {
+                // It keeps who votes: a replica that finds itself the only voter distrusts its disk.
+                let is_membership =
+                    |entry: &&Entry| matches!(entry.payload, EntryPayload::Membership(_));
+                state.entries.values().rfind(is_membership).map_or(0, |entry| entry.log_id.index)
+            } else {
+                random.u64(state.synced.min(last)..=last)
+            };
             state.entries.retain(|&index, _| index <= kept);
             (state.synced, state.faults) = (kept, faults);
             // Writes are synced in order, so nothing is on disk that came after a lost entry.
