@@ -32,12 +32,19 @@ def beliefs(options, engines):
         "English": Chats(count=13, turns=8, at_once=3),
         "English, more than caches hold": Chats(count=24, turns=6, at_once=3, document=2400),
         "Chinese, more than caches hold": Chats(count=24, turns=6, at_once=3, system=150, document=400, question=50, text=CHINESE),
-        "answers of 120 tokens": Chats(count=4, turns=4, at_once=4, system=100, document=400, question=100, answer=120),
     }
     for name, chats in kinds.items():
         with gateway(options, [engine.port for engine in engines]) as (port, admin):
             _, turns = timed(chats, engines[0].model, [port], admin)
         print_beliefs(name, turns)
+
+
+def answers(options, engines):
+    """the same after long answers; it needs a model that writes sense, whose text has the same tokens when it is read again"""
+    chats = Chats(count=4, turns=3, at_once=4, system=100, document=400, question=100, answer=120)
+    with gateway(options, [engine.port for engine in engines]) as (port, admin):
+        _, turns = timed(chats, engines[0].model, [port], admin)
+    print_beliefs("answers of 120 tokens", turns)
 
 
 def killed(options, engines):
@@ -80,7 +87,7 @@ def pages(options, engines):
         print(f"{cores() - unread:.1%} of a core")
 
 
-TRIALS = {trial.__name__: trial for trial in (speed, beliefs, killed, failing, pages)}
+TRIALS = {trial.__name__: trial for trial in (speed, beliefs, answers, killed, failing, pages)}
 
 
 def timed(chats, *where):
