@@ -14,6 +14,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_mins(6);
 /// Starts a demo. Its programs are built and fetched before, so that this does not count as its time.
 fn demo(name: &str, arguments: &[&str], scratch: &ScratchDirectory) -> ChildProcess {
     binaries::epp().unwrap();
+    // The demo would wait for cargo while another test builds this. That test says if it fails.
+    let _built = binaries::previous_epp();
     envoy::binary().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_demo"));
     command.args(arguments);
