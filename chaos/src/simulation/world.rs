@@ -309,12 +309,14 @@ impl ClusterSimulation {
         };
         let (view, now) = (running.service.view.load(), convoy_system::clock::now());
         let mut others = view.members.iter().filter(|other| other.ready);
-        // One whose load is known, and that has just fallen silent, may be known to be gone.
+        // One whose load is known, and that has just fallen silent, may be known to be gone. One that has just come back may
+        // still be set aside.
         let knows_another = others.any(|other| {
             let address = other.endpoint.key.address;
             address != *picked
                 && other.load(now, self.load_age_max).is_some()
                 && !self.silent.contains_key(&address)
+                && other.endpoint.in_flight.health().admits(now)
         });
         let silent_for = self.silent.get(picked).map_or(Duration::ZERO, Instant::elapsed);
         // With flow control, it may be the only one with room.
@@ -374,6 +376,12 @@ impl ClusterSimulation {
             }
         }
         for of in which {
+            let running = self.replicas[of].running.as_ref();
+            if let Some(queue) = running.and_then(|running| running.service.queue.as_ref()) {
+                // As the process does once gateways send nothing more. The others hear that its share of the pool's room is theirs.
+                queue.close();
+                tokio::time::sleep(STEP).await;
+            }
             let cut_off = self.replicas[of].stop(&self.around).await;
             self.ended(cut_off);
         }
