@@ -3,11 +3,6 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use convoy_epp::{
-    extproc::{Exchange, Flow, Service, ThreadContext},
-    prefix::{PromptQuery, PromptScratch},
-    queue::{QueueVerdict, ReplyAddress},
-};
 use convoy_formats::{Api, Scanner};
 use convoy_http2::StreamId;
 use convoy_proto::{
@@ -17,6 +12,11 @@ use convoy_proto::{
         body_mutation::Mutation, processing_request::Request, processing_response::Response,
     },
     hot::DESTINATION,
+};
+use convoy_serving::{
+    extproc::{Exchange, Flow, Service, ThreadContext},
+    prefix::{PromptQuery, PromptScratch},
+    queue::{QueueVerdict, ReplyAddress},
 };
 use convoy_system::clock;
 use prost::Message as _;

@@ -11,18 +11,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use convoy_epp::{
-    cluster::{HostNetwork, Receive},
-    links::{Gossip, Hear, PeerLife, ReplicaNetwork},
-    supervision::{ChildSpec, Policy},
-};
 use convoy_raft::{
     cluster::NoNames,
     identity::ClusterId,
     peers::Address,
     transport::{Destination, Frames, Lane, LinkError, Transport},
 };
+use convoy_replication::{
+    cluster::{HostNetwork, Receive},
+    links::{Gossip, Hear, PeerLife, ReplicaNetwork},
+};
 use convoy_simulation::SimulatedNetwork;
+use convoy_supervision::{ChildSpec, Policy};
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::BoxStream};
 use tokio::{
     task::JoinHandle,

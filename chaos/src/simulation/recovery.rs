@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, time::Duration};
 
-use convoy_epp::cluster::ObservedIncarnation;
+use convoy_replication::cluster::ObservedIncarnation;
 use memchr::memmem;
 use tokio::time::Instant;
 

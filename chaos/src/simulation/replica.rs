@@ -10,11 +10,7 @@ use std::{
 };
 
 use convoy_epp::{
-    bounds::Bounds,
-    cluster::{ReplicaHost, ReplicatedLog},
     command_line::{self, Environment, Invocation},
-    extproc::{RecentPicks, Service},
-    links::PeerLife,
     pool::SOURCES,
     replica::{
         Settings,
@@ -26,6 +22,14 @@ use convoy_epp::{
 use convoy_picking::config::{self, Checked, Discovery};
 use convoy_plugins::PLUGINS;
 use convoy_raft::{cluster::ClusterView, machine::Threads, peers::Address};
+use convoy_replication::{
+    cluster::{ReplicaHost, ReplicatedLog},
+    links::PeerLife,
+};
+use convoy_serving::{
+    bounds::Bounds,
+    extproc::{RecentPicks, Service},
+};
 use convoy_simulation::{Disks, SimulatedNetwork};
 use convoy_system::clock;
 use prometheus_client::registry::Registry;

@@ -7,14 +7,6 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use convoy_epp::{
-    bounds,
-    cluster::ReplicatedLog,
-    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
-    pool::{PublishedPolicies, PublishedSpeeds, PublishedView},
-    prefix::{Arguments, SightingLimits},
-};
 use convoy_picking::{
     config::{ConfigSource, Overrides, load},
     endpoints::{EndpointKey, InFlight, Load, Member, PoolEndpoint, Sample, View},
@@ -24,6 +16,14 @@ use convoy_prefix_index::{HashParams, HashVersion};
 use convoy_proto::{
     base::{HeaderMap, HeaderValue},
     ext_proc::{HttpBody, HttpHeaders, ProcessingRequest, processing_request::Request},
+};
+use convoy_replication::{cluster::ReplicatedLog, sightings::Arguments};
+use convoy_serving::{
+    bounds,
+    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
+    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    prefix::SightingLimits,
+    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
 };
 use convoy_system::clock;
 use criterion::{Criterion, criterion_group, criterion_main};

@@ -9,19 +9,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use convoy_epp::{
-    cluster::ReplicatedLog,
-    metrics::PickMetrics,
-    pool::PublishedView,
-    prefix::{Arguments, Prefixes, PromptQuery, PromptScratch, SightingLimits},
-    supervision::{self, Policy, Supervisor},
-};
 use convoy_formats::{Api, ScannedRequest, Scanner};
 use convoy_picking::{
     endpoints::{EndpointKey, InFlight, Member, PoolEndpoint, View},
     settings::PrefixSettings,
 };
 use convoy_prefix_index::{HashParams, HashVersion};
+use convoy_replication::{cluster::ReplicatedLog, sightings::Arguments};
+use convoy_serving::{
+    metrics::PickMetrics,
+    prefix::{Prefixes, PromptQuery, PromptScratch, SightingLimits},
+    published::PublishedView,
+};
+use convoy_supervision::{Policy, Supervisor};
 use convoy_system::clock;
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use prometheus_client::registry::Registry;
@@ -146,8 +146,8 @@ fn sighted(criterion: &mut Criterion) {
         let arguments = applier(&view);
         let prefixes = arguments.prefixes();
         let children = arguments.children(Policy::ESSENTIAL);
-        let metrics = supervision::ActorMetrics::default();
-        let started = supervision::Arguments { children, metrics };
+        let metrics = convoy_supervision::ActorMetrics::default();
+        let started = convoy_supervision::Arguments { children, metrics };
         runtime.block_on(Actor::spawn(None, Supervisor, started)).expect("actors start");
         let prompt = Prompt::new("", bytes, "");
         let (mut scratch, now) = (PromptScratch::default(), clock::now());

@@ -15,17 +15,17 @@ use std::{
 };
 
 use convoy_epp::{
-    gossip,
-    pool::{PublishedPolicies, PublishedView, SourceMetrics, file::FileSource},
+    pool::{SourceMetrics, file::FileSource},
     replica::tree::{self, DiscoverySettings, Settings},
     scrape::{self, PageLimits, ScrapeConnections, Wanted},
-    supervision::{self},
 };
 use convoy_picking::{
     config::MetricsReading,
     endpoints::Member,
     settings::{MetricsExtractor, MetricsSource},
 };
+use convoy_replication::gossip;
+use convoy_serving::published::{PublishedPolicies, PublishedView};
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
 
@@ -130,7 +130,7 @@ async fn measure_scraping(servers: &Servers) -> Outcome<f64> {
         limits: PageLimits::default(),
         load_age_max: Duration::from_secs(2),
         gossip: gossip::GossipHandle::default(),
-        actors: supervision::ActorMetrics::default(),
+        actors: convoy_supervision::ActorMetrics::default(),
     };
     let view = PublishedView::new();
     let tree = tree::start(settings, view, Vec::new(), &mut Registry::default()).await?;

@@ -1,4 +1,4 @@
-//! The picker: every actor and every socket. ARCHITECTURE.md describes the modules in this order.
+//! The picker's process: command line, start and stop, sources of endpoints, reading of pages, and what operators ask.
 
 pub mod program;
 
@@ -8,33 +8,13 @@ pub mod command_line;
 
 pub mod listening;
 
-pub mod server;
-
-pub mod bounds;
-
-pub mod extproc;
-
-pub mod tenants;
-
-pub mod queue;
-
-pub mod prefix;
-
 pub mod pool;
 
 pub mod scrape;
 
 pub mod models;
 
-pub mod gossip;
-
-pub mod cluster;
-
-pub mod links;
-
 pub mod admin;
-
-pub mod supervision;
 
 pub mod health;
 
@@ -42,6 +22,6 @@ pub mod logging;
 
 pub mod traces;
 
-pub mod metrics;
+pub mod metrics_port;
 
-pub mod watchdog;
+pub mod certificate_renewal;

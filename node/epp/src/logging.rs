@@ -30,10 +30,8 @@ use tracing_subscriber::{
 
 use crate::traces::process_layer;
 
-mod repeated;
 mod writer;
 
-pub(crate) use repeated::RepeatedLines;
 pub use writer::LogWriter;
 
 /// The format of a line.

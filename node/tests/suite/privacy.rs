@@ -7,16 +7,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use convoy_epp::{
-    bounds, cluster,
-    extproc::{
-        Behaviour, Exchange, Flow, RecentPicks, ResponseObservation, Service, ThreadContext,
-    },
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
-    pool::{PublishedPolicies, PublishedSpeeds, PublishedView},
-    prefix::{Arguments, SightingLimits},
-    supervision::{self, Policy, Supervisor},
-};
 use convoy_picking::{
     config::{ConfigSource, Overrides, load},
     endpoints::{EndpointKey, InFlight, Member, PoolEndpoint, View},
@@ -27,6 +17,17 @@ use convoy_proto::{
     base::{HeaderMap, HeaderValue},
     ext_proc::{HttpBody, HttpHeaders, ProcessingRequest, processing_request::Request},
 };
+use convoy_replication::{cluster, sightings::Arguments};
+use convoy_serving::{
+    bounds,
+    extproc::{
+        Behaviour, Exchange, Flow, RecentPicks, ResponseObservation, Service, ThreadContext,
+    },
+    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    prefix::SightingLimits,
+    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
+};
+use convoy_supervision::{Policy, Supervisor};
 use convoy_system::clock;
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use prost::Message as _;
@@ -78,7 +79,7 @@ struct World {
 
 /// A picker with the built-in configuration, and the child that applies its sightings. An index
 /// this small refuses and evicts.
-fn world() -> (World, Vec<supervision::ChildSpec>) {
+fn world() -> (World, Vec<convoy_supervision::ChildSpec>) {
     let mut registry = Registry::default();
     let checked =
         load(&ConfigSource::Text(String::new()), &Overrides::default(), &PLUGINS).unwrap();
@@ -266,8 +267,8 @@ async fn no_log_line_metric_or_reason_has_a_word_of_a_prompt() {
         .finish();
     let _logging = tracing::subscriber::set_default(subscriber);
     let (World { view: published, registry, mut context }, sighted) = world();
-    let metrics = supervision::ActorMetrics::default();
-    let arguments = supervision::Arguments { children: sighted, metrics };
+    let metrics = convoy_supervision::ActorMetrics::default();
+    let arguments = convoy_supervision::Arguments { children: sighted, metrics };
     Actor::spawn(None, Supervisor, arguments).await.unwrap();
 
     // An empty pool refuses; an endpoint is sent more than the index can hold; others join and

@@ -2,12 +2,12 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use convoy_epp::{
+use convoy_http2::StreamId;
+use convoy_proto::ext_proc::processing_request::Request;
+use convoy_serving::{
     extproc::{Exchange, Flow, Service, ThreadContext},
     queue::{QueueVerdict, ReplyAddress},
 };
-use convoy_http2::StreamId;
-use convoy_proto::ext_proc::processing_request::Request;
 use convoy_system::clock;
 use convoy_tests::model_server::{engine::SequenceProgress, tokens::TOKEN_BYTES};
 use tokio::{sync::mpsc, time::Instant};

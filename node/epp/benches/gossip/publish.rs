@@ -2,15 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use convoy_epp::{
-    pool::{
-        ListedEndpoint, NewestLoad, PublishedView, ScrapedLoad,
-        book::{self, BookMessage, EndpointBook},
-    },
-    supervision::Intake,
+use convoy_epp::pool::{
+    ListedEndpoint, NewestLoad,
+    book::{self, BookMessage, EndpointBook},
 };
-use convoy_picking::endpoints::{EndpointKey, Load, Sample};
-use convoy_system::clock;
+use convoy_picking::endpoints::{EndpointKey, Load, Sample, ScrapedLoad};
+use convoy_serving::published::PublishedView;
+use convoy_supervision::rewire;
+use convoy_system::{clock, intake::Intake};
 use ractor::Actor;
 
 use crate::{Outcome, cpu_seconds, say};
@@ -26,7 +25,7 @@ pub(crate) async fn publish(endpoints: u32) -> Outcome<()> {
     book::seed(&arguments, (0..endpoints).map(listed).collect());
     let (actor, _) = Actor::spawn(None, EndpointBook, arguments).await?;
     let facts = Intake::new(64);
-    facts.rewire(actor.clone());
+    rewire(&facts, actor.clone());
     let idle = paced(|_| Ok(())).await?;
     let busy = paced(|view| {
         let known = published.load_full();

@@ -4,12 +4,9 @@ use std::{io::Write as _, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use convoy_epp::{
-    gossip,
-    links::{self, Hear, LinkIdentity, LinkTiming, Receivers, ReplicaLinks, Security},
-    pool::{PublishedPolicies, PublishedView, SourceMetrics, file::FileSource},
+    pool::{SourceMetrics, file::FileSource},
     replica::tree::{self, ActorTree, DiscoverySettings, Settings},
     scrape,
-    supervision::{self},
 };
 use convoy_picking::{
     config::MetricsReading,
@@ -19,6 +16,11 @@ use convoy_raft::{
     identity::ReplicaName,
     transport::{Caller, Destination, Frames, Lane, LinkError, ServePeers, Transport as _},
 };
+use convoy_replication::{
+    gossip,
+    links::{self, Hear, LinkIdentity, LinkTiming, Receivers, ReplicaLinks, Security},
+};
+use convoy_serving::published::{PublishedPolicies, PublishedView};
 use convoy_system::clock;
 use futures_util::future::{BoxFuture, ready};
 use prometheus_client::{encoding::text::encode, registry::Registry};
@@ -81,7 +83,8 @@ pub(crate) async fn start(
         let links = ReplicaLinks::new(me, Security::Insecure, LinkTiming::default(), metrics);
         let handle = gossip::GossipHandle::over(&links);
         let receivers = Receivers { serve: Arc::new(Deaf), hear: Arc::new(Deaf) };
-        let others = links.children(listener, receivers, supervision::ActorMetrics::default());
+        let others =
+            links.children(listener, receivers, convoy_supervision::ActorMetrics::default());
         reached.push((links, address));
         replicas.push(replica(endpoints, interval, (handle, others), registry).await?);
     }
@@ -108,7 +111,7 @@ pub(crate) async fn start(
 async fn replica(
     endpoints: &[SocketAddr],
     interval: Duration,
-    (gossip, others): (gossip::GossipHandle, Vec<supervision::ChildSpec>),
+    (gossip, others): (gossip::GossipHandle, Vec<convoy_supervision::ChildSpec>),
     mut registry: Registry,
 ) -> Outcome<Replica> {
     let mut file = NamedTempFile::new()?;
@@ -134,7 +137,7 @@ async fn replica(
         limits: scrape::PageLimits::default(),
         load_age_max: Duration::from_secs(5),
         gossip,
-        actors: supervision::ActorMetrics::default(),
+        actors: convoy_supervision::ActorMetrics::default(),
     };
     let view = PublishedView::new();
     let tree = tree::start(settings, view.clone(), others, &mut registry).await?;

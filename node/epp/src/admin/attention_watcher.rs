@@ -9,6 +9,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use convoy_proto::admin::ProblemStatus;
+use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::clock;
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -23,7 +24,6 @@ use super::{
     look::{ClusterLook, LOOK_TOPIC, ReplicaLook},
     traffic::{EndpointTrafficMetrics, LOOK_INTERVAL, TrafficJudge, TrafficSums, TrafficWindow},
 };
-use crate::supervision::{ChildSpec, Policy};
 
 /// Looks of a replica that starts, whose problems are over in a moment.
 const STARTING_LOOKS: u64 = 3;

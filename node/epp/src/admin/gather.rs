@@ -15,6 +15,15 @@ use convoy_raft::{
     cluster::{ReplicaView, RoleView},
     machine::MachineDigest,
 };
+use convoy_replication::{
+    cluster::{ReplicatedLog, SiblingReplicas},
+    gossip,
+};
+use convoy_serving::{
+    extproc::{ResponseObservation, Service},
+    prefix::Prefixes,
+    readiness::{LifePhase, Readiness},
+};
 use convoy_system::version;
 use serde::de::DeserializeOwned;
 
@@ -25,14 +34,8 @@ use super::{
     traffic::TrafficFindings,
 };
 use crate::{
-    cluster::{ReplicatedLog, SiblingReplicas},
-    extproc::{ResponseObservation, Service},
-    gossip,
-    health::{LifePhase, Readiness},
     pool::{SourceMetrics, set_aside},
-    prefix::Prefixes,
     scrape::ScrapeConnections,
-    supervision,
 };
 
 /// The snapshots and counters that answers are built from.
@@ -49,7 +52,7 @@ pub struct Sources {
     pub siblings: Option<SiblingReplicas>,
     pub gossip: gossip::GossipHandle,
     pub history: History,
-    pub actors: supervision::ActorMetrics,
+    pub actors: convoy_supervision::ActorMetrics,
     pub listing: SourceMetrics,
     pub limits: ProcessLimits,
     pub look: PublishedLook,

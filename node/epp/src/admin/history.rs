@@ -12,14 +12,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use convoy_serving::metrics::{PickMetrics, PickTotals};
+use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::clock;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    metrics::{PickMetrics, PickTotals},
-    supervision::{ChildSpec, Policy},
-};
 
 /// A quarter of an hour, with a moment for every five seconds.
 const MOMENTS_MAX: usize = 180;

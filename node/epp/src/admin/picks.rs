@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, net::SocketAddr, slice::Iter, sync::Arc, time::
 
 use convoy_picking::scheduling::{NOISE, Profile, Weighted};
 use convoy_proto::admin::{CandidateReport, PickReport, PicksReport, ScorerReport, StageReport};
+use convoy_serving::extproc::{Considered, PickOutcome, RecentPick};
 
 use super::{gather::Sources, why::why};
-use crate::extproc::{Considered, PickOutcome, RecentPick};
 
 impl Sources {
     /// The report of `picks`, and of those in the reports of `others`.

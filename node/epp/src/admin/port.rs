@@ -4,6 +4,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use convoy_credentials::Credentials;
+use convoy_replication::links::unix_time;
 use convoy_system::{chain, clock};
 use http_body_util::Full;
 use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
@@ -19,10 +20,7 @@ use super::{
     gather::{Sources, StatusInquiry},
     routes,
 };
-use crate::{
-    links::unix_time,
-    listening::{Port, ServeConnection},
-};
+use crate::listening::{Port, ServeConnection};
 
 /// Enough for several operators, whose browsers keep connections open.
 const CONNECTIONS_MAX: usize = 32;

@@ -10,6 +10,10 @@ pub(super) use variables::OLDER_VARIABLES;
 use std::path::PathBuf;
 
 use convoy_picking::config::ConfigSource;
+use convoy_serving::{
+    bounds,
+    server::tls::{CertificateSource, OldestVersion},
+};
 use tracing::Level;
 
 use super::{
@@ -19,11 +23,9 @@ use super::{
     parsed::{ParsedFlags, TlsMinVersion, Verbosity},
 };
 use crate::{
-    bounds,
     logging::{Encoder, LogSettings},
-    metrics::{PageTlsFiles, ReadersRule},
+    metrics_port::{PageTlsFiles, ReadersRule},
     replica::{PoolReference, SelectedPods, Serving, Settings, StopSettings, Tls},
-    server::tls::{CertificateSource, OldestVersion},
     traces::TraceSettings,
 };
 

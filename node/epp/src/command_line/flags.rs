@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use convoy_notation::{bytes_from_text, bytes_to_text, duration_from_text, duration_to_text};
 use convoy_picking::settings::Scheme;
+use convoy_serving::{extproc::ResponseObservation, server::tls::OldestVersion};
 
 use super::parsed::{ParsedFlags, TlsMinVersion, Verbosity};
 use crate::{
-    extproc::ResponseObservation,
     logging::{Encoder, TimeEncoding},
     replica::PoolGroup,
-    server::tls::OldestVersion,
 };
 
 /// One flag.

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use convoy_picking::settings::Scheme;
+use convoy_serving::{extproc::ResponseObservation, server::tls::OldestVersion};
 
 use crate::{
-    extproc::ResponseObservation,
     logging::{Encoder, TimeEncoding},
     replica::PoolGroup,
-    server::tls::OldestVersion,
 };
 
 /// One field per flag; the default of each is the flag's.

@@ -14,18 +14,20 @@ use convoy_picking::{
     config::{ConfigSource, Overrides},
     settings::{MetricSpec, Scheme},
 };
+use convoy_serving::{
+    bounds,
+    extproc::{ObservedShare, ResponseObservation},
+    server::tls::{CertificateSource, OldestVersion},
+};
 use tracing::Level;
 
 use super::*;
 use crate::{
-    bounds,
-    extproc::{ObservedShare, ResponseObservation},
     logging::{Encoder, TimeEncoding},
-    metrics::{PageTlsFiles, ReadersRule},
+    metrics_port::{PageTlsFiles, ReadersRule},
     replica::{
         AdminAddress, PoolGroup, PoolReference, Scraping, SelectedPods, Serving, StopSettings, Tls,
     },
-    server::tls::{CertificateSource, OldestVersion},
 };
 
 fn invoked(arguments: &[&str]) -> Result<Invocation, CommandLineError> {

@@ -9,13 +9,14 @@
 
 use std::{collections::VecDeque, fmt, pin::Pin, sync::Arc};
 
+use convoy_serving::accept::Acceptor;
+use convoy_supervision::{ChildSpec, Policy};
 use tokio::{
     net::{TcpListener, TcpStream},
     task::{AbortHandle, JoinSet},
 };
 
-use super::{Acceptor, TimeoutStream};
-use crate::supervision::{ChildSpec, Policy};
+use super::TimeoutStream;
 
 /// Serves one connection to its end.
 pub type ServeConnection = Arc<dyn Fn(TimeoutStream<TcpStream>) -> ServedConnection + Send + Sync>;
@@ -65,17 +66,15 @@ async fn serve(port: Port) {
 mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
+    use convoy_serving::accept::bind;
+    use convoy_supervision::Supervisor;
     use ractor::{Actor, ActorRef};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::{
-        listening::bind,
-        supervision::{self, Supervisor},
-    };
 
     /// A port that echoes every byte, under a supervisor.
-    async fn echo(connections_max: usize) -> (SocketAddr, ActorRef<supervision::Msg>) {
+    async fn echo(connections_max: usize) -> (SocketAddr, ActorRef<convoy_supervision::Msg>) {
         let listener = Arc::new(bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap());
         let address = listener.local_addr().unwrap();
         let serve: ServeConnection = Arc::new(|mut socket| {
@@ -87,9 +86,9 @@ mod tests {
             })
         });
         let port = Port { name: "echo", listener, connections_max, serve };
-        let arguments = supervision::Arguments {
+        let arguments = convoy_supervision::Arguments {
             children: vec![child(port)],
-            metrics: supervision::ActorMetrics::default(),
+            metrics: convoy_supervision::ActorMetrics::default(),
         };
         let (root, _) = Actor::spawn(None, Supervisor, arguments).await.unwrap();
         (address, root)
@@ -129,7 +128,9 @@ mod tests {
     async fn a_port_is_served_again_after_its_actor_died() {
         let (address, root) = echo(2).await;
         let within = std::time::Duration::from_secs(5);
-        let running = supervision::call(&root, supervision::Msg::Running, within).await.unwrap();
+        let running = convoy_supervision::call(&root, convoy_supervision::Msg::Running, within)
+            .await
+            .unwrap();
         running[0].1.kill();
         assert!(answers(&mut TcpStream::connect(address).await.unwrap()).await);
     }

@@ -8,15 +8,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use convoy_picking::endpoints::{EndpointKey, PoolEndpoint, View};
+use convoy_serving::published::{ListedModel, PublishedModels, PublishedView};
+use convoy_supervision::{ChildSpec, Policy};
 use futures_util::{StreamExt as _, stream};
 use tokio::time::sleep;
 
-use super::{ListedModel, PublishedModels};
-use crate::{
-    pool::PublishedView,
-    scrape::{PageSource, ScrapeConnections, fetch_once},
-    supervision::{ChildSpec, Policy},
-};
+use crate::scrape::{PageSource, ScrapeConnections, fetch_once};
 
 /// What the lister works with.
 #[derive(Clone, Debug)]

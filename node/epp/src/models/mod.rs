@@ -2,7 +2,4 @@
 
 mod lister;
 
-mod model_list;
-
 pub use lister::{ListerArguments, lister};
-pub use model_list::{ListedModel, PublishedModels};

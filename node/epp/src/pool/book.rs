@@ -7,8 +7,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use convoy_picking::endpoints::Slots;
-use convoy_system::clock;
+use convoy_picking::endpoints::{PoolChange, PoolRecords, ScrapedLoad, Slots};
+use convoy_serving::published::PublishedView;
+use convoy_system::{clock, intake::Admitted};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::{
@@ -16,13 +17,9 @@ use super::{
     newcomers,
     newest::NewestLoad,
     older_role::OlderRoleLog,
-    published::PublishedView,
-    records::{Pace, Pacer, PoolChange, PoolRecords, ScrapedLoad},
+    pacer::{Pace, Pacer},
 };
-use crate::{
-    pool::{ListedEndpoint, PoolEvent},
-    supervision::Admitted,
-};
+use crate::pool::{ListedEndpoint, PoolEvent};
 
 /// Between two views. Samples are some milliseconds old when they arrive, so a few more do not matter, and a pool of a
 /// thousand endpoints is copied 200 times a second instead of 20,000.
@@ -48,6 +45,12 @@ pub enum Msg {
 impl From<Admitted<BookMessage>> for Msg {
     fn from(message: Admitted<BookMessage>) -> Self {
         Self::Received(message)
+    }
+}
+
+impl From<Admitted<Vec<ScrapedLoad>>> for Msg {
+    fn from(loads: Admitted<Vec<ScrapedLoad>>) -> Self {
+        Self::Received(loads.map(BookMessage::Gossiped))
     }
 }
 

@@ -15,14 +15,14 @@ use std::{
 use convoy_picking::endpoints::{
     EndpointKey, EndpointSource, ListedEndpoint, PoolEvent, SourceUnusable, SourceUpdate,
 };
+use convoy_serving::published::PublishedPolicies;
+use convoy_supervision::OwnedTask;
+use convoy_system::intake::{Admitted, Intake};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 
-use super::{PublishedPolicies, SourceMetrics};
-use crate::{
-    pool::book::{self, BookMessage},
-    supervision::{Admitted, Intake, OwnedTask},
-};
+use super::SourceMetrics;
+use crate::pool::book::{self, BookMessage};
 
 /// Before the list is offered again to a book that refused it, because it is restarting.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -9,6 +9,7 @@ use std::{
 };
 
 use convoy_picking::endpoints::{Member, ProjectedLoad, View};
+use convoy_serving::published::PublishedView;
 use convoy_system::clock;
 use prometheus_client::{
     collector::Collector,
@@ -16,8 +17,6 @@ use prometheus_client::{
     metrics::{MetricType, gauge::ConstGauge},
     registry::Registry,
 };
-
-use super::published::PublishedView;
 
 /// The pool's gauges, under their current and their legacy names.
 #[derive(Debug)]

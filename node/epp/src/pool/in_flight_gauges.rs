@@ -2,13 +2,12 @@
 
 use std::fmt::Error;
 
+use convoy_serving::published::PublishedView;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-
-use super::published::PublishedView;
 
 /// The plugin that counts them in llm-d-router, which those recipes name.
 const PRODUCER: &str = "inflight-load-producer";
@@ -57,10 +56,10 @@ impl Collector for InFlightGauges {
 
 #[cfg(test)]
 mod tests {
+    use convoy_serving::fixture::{endpoint, view};
     use prometheus_client::{encoding::text::encode, registry::Registry};
 
     use super::*;
-    use crate::prefix::tests::{endpoint, view};
 
     #[test]
     fn requests_and_their_tokens_are_shown_by_endpoint() {

@@ -18,10 +18,6 @@ pub mod file;
 
 pub mod kubernetes;
 
-mod policies;
-
-pub use policies::PublishedPolicies;
-
 mod source_metrics;
 
 pub use source_metrics::{SourceMetrics, UnheardReason};
@@ -30,25 +26,15 @@ pub mod book;
 
 mod newcomers;
 
+mod pacer;
+
 mod newest;
 
 pub use newest::NewestLoad;
 
-mod records;
-
-pub use records::{ScrapedLoad, restarts_seen};
-
 mod availability;
 
 mod older_role;
-
-mod published;
-
-pub use published::PublishedView;
-
-mod token_lengths;
-
-pub use token_lengths::{TextLength, TokenLengths};
 
 mod gauges;
 
@@ -64,4 +50,4 @@ pub use in_flight_gauges::InFlightGauges;
 
 mod speeds;
 
-pub use speeds::{PublishedSpeeds, speed_keeper};
+pub use speeds::speed_keeper;

@@ -24,10 +24,10 @@ pub(super) fn mark(before: &View, view: &View, now: Instant) {
 
 #[cfg(test)]
 mod tests {
+    use convoy_serving::fixture::{endpoint, view};
     use convoy_system::clock;
 
     use super::*;
-    use crate::prefix::tests::{endpoint, view};
 
     #[test]
     fn an_endpoint_is_new_when_it_becomes_ready_beside_others() {

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-
-use super::records::ScrapedLoad;
+use convoy_picking::endpoints::ScrapedLoad;
 
 /// The place of the load. Clones share it.
 #[derive(Clone, Debug, Default)]

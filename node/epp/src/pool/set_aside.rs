@@ -7,14 +7,13 @@ use std::{
 
 use convoy_picking::endpoints::{EndpointTrouble, Member};
 use convoy_proto::admin::SetAsideReason;
+use convoy_serving::published::PublishedView;
 use convoy_system::clock;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
-
-use super::published::PublishedView;
 
 /// Why `member` is set aside; `None` if it gets its share of requests, or is not ready.
 pub fn set_aside(member: &Member, now: Instant, load_age_max: Duration) -> Option<SetAsideReason> {
@@ -68,10 +67,10 @@ impl Collector for SetAsideMetrics {
 #[cfg(test)]
 mod tests {
     use convoy_picking::endpoints::EndpointEvent;
+    use convoy_serving::fixture::{endpoint, view};
     use prometheus_client::{encoding::text::encode, registry::Registry};
 
     use super::*;
-    use crate::prefix::tests::{endpoint, view};
 
     #[test]
     fn endpoints_are_counted_by_what_is_wrong_with_them() {

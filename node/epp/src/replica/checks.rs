@@ -4,15 +4,12 @@ use std::error::Error;
 
 use convoy_credentials::Credentials;
 use convoy_picking::config::{Checked, Discovery};
+use convoy_replication::{cluster::PeersSecurity, links::unix_time};
+use convoy_serving::server::tls::{Certificate, CertificateSource, CertificateState};
 use convoy_system::{chain, clock};
 
 use super::Settings;
-use crate::{
-    cluster::PeersSecurity,
-    links::unix_time,
-    metrics::PageTls,
-    server::tls::{Certificate, CertificateSource, CertificateState},
-};
+use crate::metrics_port::PageTls;
 
 /// What keeps the endpoints that a configuration names from being read.
 pub fn endpoints_fault(checked: &Checked) -> Option<String> {

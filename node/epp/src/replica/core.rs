@@ -5,6 +5,22 @@ use std::{sync::Arc, time::Duration};
 
 use convoy_picking::config::{Checked, Discovery, PrefixIndex};
 use convoy_prefix_index::HOLDING_BYTES;
+use convoy_replication::{
+    cluster::{ClusterError, ClusterParts, ReplicaHost, ReplicatedLog},
+    gossip::GossipHandle,
+    sightings,
+};
+use convoy_serving::{
+    bounds::Bounds,
+    extproc::{Behaviour, RecentPicks, ResponseObservation, Service},
+    metrics::{PickMetrics, QueueMetrics, RequestMetrics, StreamMetrics},
+    prefix::{self, Prefixes},
+    published::{PublishedModels, PublishedPolicies, PublishedSpeeds, PublishedView},
+    queue::{self, QueueArguments, RequestQueue},
+    spans::Traces,
+    tenants::TenantAccounts,
+};
+use convoy_supervision::{ActorMetrics, ChildSpec, Policy};
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
 
@@ -13,22 +29,9 @@ use super::{
     tree::{self, ActorTree, DiscoverySettings, TreeError},
 };
 use crate::{
-    bounds::Bounds,
-    cluster::{ClusterError, ClusterParts, ReplicaHost, ReplicatedLog},
-    extproc::{Behaviour, RecentPicks, ResponseObservation, Service},
-    gossip::GossipHandle,
-    metrics::{PickMetrics, QueueMetrics, RequestMetrics, StreamMetrics},
-    models::{self, ListerArguments, PublishedModels},
-    pool::{
-        self, InFlightGauges, PublishedPolicies, PublishedSpeeds, PublishedView, SourceMetrics,
-        kubernetes::KubernetesSource,
-    },
-    prefix::{self, Prefixes},
-    queue::{self, QueueArguments, RequestQueue},
+    models::{self, ListerArguments},
+    pool::{self, InFlightGauges, SourceMetrics, kubernetes::KubernetesSource},
     scrape::{PageLimits, PageSource, ScrapeConnections},
-    supervision::{ActorMetrics, ChildSpec, Policy},
-    tenants::TenantAccounts,
-    traces::Traces,
 };
 
 /// Memory of the overlay, which holds recent sightings beside the log's index.
@@ -193,7 +196,7 @@ fn share(
     let hash = parts.founding().hash.clone();
     let metrics = (registry, picks);
     let sighted =
-        prefix::Arguments::new(hash, (prefix, bounds), view.clone(), log.clone(), metrics);
+        sightings::Arguments::new(hash, (prefix, bounds), view.clone(), log.clone(), metrics);
     let gossip = log.links().map_or_else(GossipHandle::default, GossipHandle::over);
     let pool = (view.clone(), gossip.clone(), prefix);
     let mut children = parts.children(sighted.subscribers(), pool, supervision);
@@ -228,7 +231,9 @@ fn queue(
     gossip.share_queue(queue.clone());
     let log = log.clone();
     let members = move || log.view().replicas.iter().filter(|replica| replica.id.is_some()).count();
-    children.push(queue::dispatcher(queue.clone(), members));
+    let dispatched = queue.clone();
+    let dispatch = move || queue::dispatch(dispatched.clone(), members.clone());
+    children.push(ChildSpec::worker("dispatcher", Policy::ESSENTIAL, dispatch));
     Some(queue)
 }
 

@@ -2,10 +2,10 @@
 
 use std::io;
 
+use convoy_serving::bounds::ConnectionLimits;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::ReplicaError;
-use crate::bounds::ConnectionLimits;
 
 /// Descriptors that gateways leave to everything else, if there are enough.
 const OTHERS: u64 = 1024;

@@ -6,21 +6,19 @@
 use std::{io, sync::Arc, time::Duration};
 
 use convoy_picking::{config::ConfigError, registry::Registry};
+use convoy_replication::cluster::{ClusterError, ReplicatedLog};
+use convoy_serving::{
+    extproc::Service,
+    prefix::Prefixes,
+    readiness::{LifePhase, Readiness},
+    server::{ExtProcServer, tls::TlsError},
+    watchdog::{self, Heartbeat},
+};
 use convoy_system::clock;
 use tokio::time::sleep;
 use tracing::Instrument as _;
 
-use crate::{
-    cluster::{ClusterError, ReplicatedLog},
-    extproc::Service,
-    health::{LifePhase, Readiness},
-    logging::LogWriter,
-    metrics::PageTlsError,
-    prefix::Prefixes,
-    server::{ExtProcServer, tls::TlsError},
-    traces::TraceExport,
-    watchdog::{self, Heartbeat},
-};
+use crate::{logging::LogWriter, metrics_port::PageTlsError, traces::TraceExport};
 
 mod descriptors;
 

@@ -6,10 +6,10 @@ use std::{
     sync::Arc,
 };
 
+use convoy_serving::accept::bind;
 use tokio::net::TcpListener;
 
 use super::{AdminAddress, ReplicaError, Serving};
-use crate::listening::bind;
 
 /// Ports that are bound and not yet served.
 pub(super) struct BoundPorts {

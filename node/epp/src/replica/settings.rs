@@ -14,14 +14,17 @@ use convoy_picking::{
     config::{Checked, ConfigSource, Overrides},
     settings::{SessionBinding, SessionPlace},
 };
+use convoy_replication::cluster;
+use convoy_serving::{
+    bounds,
+    extproc::ResponseObservation,
+    server::tls::{CertificateSource, OldestVersion},
+};
 
 use super::StopSettings;
 use crate::{
-    bounds, cluster,
-    extproc::ResponseObservation,
     logging::LogSettings,
-    metrics::{PageTlsFiles, ReadersRule},
-    server::tls::{CertificateSource, OldestVersion},
+    metrics_port::{PageTlsFiles, ReadersRule},
     traces::TraceSettings,
 };
 

@@ -10,6 +10,21 @@ use convoy_picking::{
     registry as plugins,
 };
 use convoy_raft::identity::ReplicaName;
+use convoy_replication::{
+    cluster::{self, ClusterError, ReplicaHost, SiblingReplicas},
+    links::unix_time,
+};
+use convoy_serving::{
+    bounds::Bounds,
+    extproc::RecentPicks,
+    readiness::Readiness,
+    server::{
+        self, ExtProcServer,
+        tls::{Certificate, CertificateSource, server_config},
+    },
+    spans::Traces,
+};
+use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
 use rustls::crypto::ring;
@@ -24,23 +39,12 @@ use super::{
     summary::Summary,
 };
 use crate::{
-    admin,
-    bounds::Bounds,
-    cluster::{self, ClusterError, ReplicaHost, SiblingReplicas},
-    extproc::RecentPicks,
-    health::{self, Readiness},
-    links::unix_time,
-    listening,
+    admin, certificate_renewal, health, listening,
     logging::LogWriter,
-    metrics::{self, PageReaders, PageTls},
+    metrics_port::{self, PageReaders, PageTls},
     pool::SOURCES,
     scrape::ScrapeConnections,
-    server::{
-        self, ExtProcServer, renewal,
-        tls::{Certificate, CertificateSource, server_config},
-    },
-    supervision::{ChildSpec, Policy},
-    traces::{TraceExport, Traces},
+    traces::TraceExport,
 };
 
 /// Starts a replica. When this returns, every port accepts connections; the caller sets the replica ready.
@@ -75,7 +79,7 @@ async fn start_traced(
     let addresses = ports.addresses()?;
 
     let mut registry = Registry::default();
-    metrics::register_build(&mut registry);
+    metrics_port::register_build(&mut registry);
     log.register(&mut registry);
     let descriptors = descriptors::limit()?;
     let (limits, scrapes_max) = descriptors::fit(descriptors, settings.bounds);
@@ -94,14 +98,14 @@ async fn start_traced(
     let mut core = ReplicaCore::new(&settings, &checked, resources, &mut registry)?;
     let (service, log) = (core.service.clone(), core.log.clone());
     core.children.extend(certificate_renewal(tls, certificate.as_ref()));
-    let (readiness, page) = (Readiness::default(), metrics::PublishedPage::default());
+    let (readiness, page) = (Readiness::default(), metrics_port::PublishedPage::default());
     let kubeconfig = settings.cluster.kubeconfig.as_deref();
     let readers =
         PageReaders::new(settings.serving.metrics_readers, kubeconfig, &mut registry).await;
     core.children.extend([
         listening::child(health::port(ports.health, readiness.clone())),
-        listening::child(metrics::port(ports.metrics, page.clone(), readers, metrics_tls)),
-        metrics::keeper(service.picks.clone(), service.requests.clone()),
+        listening::child(metrics_port::port(ports.metrics, page.clone(), readers, metrics_tls)),
+        metrics_port::keeper(service.picks.clone(), service.requests.clone()),
     ]);
     let index_bytes_max = settings.cluster.index_bytes_max;
     let limits = admin::ProcessLimits { descriptors, scrapes, index_bytes_max };
@@ -117,9 +121,9 @@ async fn start_traced(
     let serving = server_settings(&settings.serving, certificate)?;
     let server = ExtProcServer::start(ports.extproc, serving, service.clone(), readiness.clone())?;
     let older_names = if checked.older_metrics {
-        metrics::OlderNames::Shown
+        metrics_port::OlderNames::Shown
     } else {
-        metrics::OlderNames::Hidden
+        metrics_port::OlderNames::Hidden
     };
     page.publish(registry, older_names);
     Summary::new(&settings, &checked).log(addresses);
@@ -145,8 +149,8 @@ fn certificate_renewal(
 ) -> Option<ChildSpec> {
     let (tls, certificate) = (tls?, Arc::clone(certificate?));
     let is_of_files = tls.certificate != CertificateSource::SelfSigned;
-    let renewing = renewal::Arguments { certificate, reload: tls.reload };
-    is_of_files.then(|| renewal::child(renewing, Policy::ESSENTIAL))
+    let renewing = certificate_renewal::Arguments { certificate, reload: tls.reload };
+    is_of_files.then(|| certificate_renewal::child(renewing, Policy::ESSENTIAL))
 }
 
 /// The credentials of an admin port that other machines reach.

@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use convoy_picking::{config::Checked, scheduling::Profile};
+use convoy_serving::{extproc::ResponseObservation, server::tls::CertificateSource};
 use convoy_system::version;
 
 use super::{PoolReference, Settings, Tls, ports::Addresses};
-use crate::{extproc::ResponseObservation, server::tls::CertificateSource};
 
 /// The fields of the line.
 #[derive(Debug)]

@@ -16,6 +16,7 @@ use std::{
 
 use convoy_eppctl::bench::{self, BenchInvocation};
 use convoy_proto::admin::{Role, StatusReport};
+use convoy_serving::readiness::LifePhase;
 use convoy_tests::{
     body::ScriptedBody,
     client::{HttpConnection, Protocol},
@@ -31,7 +32,6 @@ use tokio::{task::JoinSet, time::timeout};
 use super::{RunningReplica, join, serve, start};
 use crate::{
     command_line::{self, Environment, Invocation},
-    health::LifePhase,
     logging::LogWriter,
 };
 

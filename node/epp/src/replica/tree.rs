@@ -8,29 +8,29 @@ use std::{sync::Arc, time::Duration};
 
 use convoy_picking::{
     config::MetricsReading,
-    endpoints::{EndpointSource, SourceUnusable},
+    endpoints::{EndpointSource, ScrapeDuty, ScrapePace, ScrapedLoad, SourceUnusable},
 };
-use convoy_system::clock;
+use convoy_replication::gossip::{
+    self,
+    gossiper::{self, Gossiper},
+};
+use convoy_serving::published::{PublishedPolicies, PublishedView};
+use convoy_supervision::{ActorMetrics, CallError, ChildSpec, Policy, Supervisor, call, rewire};
+use convoy_system::{clock, intake::Intake};
 use prometheus_client::registry::Registry;
 use ractor::{Actor, ActorCell, ActorRef, SpawnErr};
 use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
-    gossip::{
-        self,
-        gossiper::{self, Gossiper},
-    },
     pool::{
-        PoolGauges, PublishedPolicies, PublishedView, Relist, SetAsideMetrics, SourceMetrics,
+        PoolGauges, Relist, SetAsideMetrics, SourceMetrics,
         book::{self, BookMessage, EndpointBook},
         discovery::{self, SourceFollower},
     },
     scrape::{
-        self, PageLimits, PageSource, ScrapeConnections, ScrapeDuty, ScrapePace, ScrapeTicks,
-        SourceError,
+        self, PageLimits, PageSource, ScrapeConnections, ScrapeTicks, SourceError,
         scrapers::{self, Scrapers},
     },
-    supervision::{self, ActorMetrics, CallError, ChildSpec, Intake, Policy, Supervisor, call},
 };
 
 /// Settings of the tree.
@@ -93,7 +93,7 @@ impl TreeError {
 /// The running actors.
 #[derive(Debug)]
 pub struct ActorTree {
-    root: ActorRef<supervision::Msg>,
+    root: ActorRef<convoy_supervision::Msg>,
     ended: JoinHandle<()>,
     view: PublishedView,
     /// True once the pool was read for the first time.
@@ -129,11 +129,12 @@ pub async fn start(
     // The pool is there before anything serves.
     following.seed(&published)?;
     let (synced, asked) = (following.synced(), relists.clone());
-    let discovery = essential(name, SourceFollower, following, move |actor| asked.rewire(actor));
+    let discovery = essential(name, SourceFollower, following, move |actor| rewire(&asked, actor));
     PoolGauges { view: view.clone(), pool, load_age_max }.register(registry);
     registry.register_collector(Box::new(SetAsideMetrics { view: view.clone(), load_age_max }));
 
-    let mut children = vec![book_spec(published, facts.clone(), relists.clone())];
+    let gossiped = Intake::new(FACTS_WAITING_MAX);
+    let mut children = vec![book_spec(published, facts.clone(), gossiped.clone(), relists.clone())];
     let interval = reading.as_ref().and_then(|reading| reading.source.interval);
     let interval = interval.unwrap_or(refresh_interval);
     let attempts = settings.gossip.attempts();
@@ -142,7 +143,7 @@ pub async fn start(
         pace: pace.clone(),
         handle: settings.gossip,
         view: view.clone(),
-        book: facts.clone(),
+        book: gossiped,
         duty: watch::Sender::new(Arc::new(ScrapeDuty::All)),
         metrics: gossip::GossipMetrics::default(),
     };
@@ -170,7 +171,7 @@ pub async fn start(
     }
     children.push(discovery);
     children.extend(others);
-    let arguments = supervision::Arguments { children, metrics };
+    let arguments = convoy_supervision::Arguments { children, metrics };
     let (root, ended) = Actor::spawn(None, Supervisor, arguments).await?;
     Ok(ActorTree { root, ended, view, synced })
 }
@@ -178,10 +179,12 @@ pub async fn start(
 fn book_spec(
     arguments: book::Arguments,
     facts: Intake<BookMessage>,
+    gossiped: Intake<Vec<ScrapedLoad>>,
     relists: Intake<Relist>,
 ) -> ChildSpec {
     essential("book", EndpointBook, arguments, move |book| {
-        facts.rewire(book);
+        rewire(&gossiped, book.clone());
+        rewire(&facts, book);
         // A refusal is fine: discovery lists when it starts, and one waiting request is enough.
         let _ = relists.offer(Relist);
     })
@@ -222,7 +225,7 @@ impl ActorTree {
 
     /// The children that are running, by name.
     pub async fn running(&self) -> Result<Vec<(&'static str, ActorCell)>, CallError> {
-        call(&self.root, supervision::Msg::Running, SUPERVISOR_TIMEOUT).await
+        call(&self.root, convoy_supervision::Msg::Running, SUPERVISOR_TIMEOUT).await
     }
 
     /// Whether the supervisor has ended. A replica ends with it.
@@ -237,7 +240,7 @@ impl ActorTree {
 
     /// Drains the actors in the reverse order of their start, each for at most `timeout`.
     pub async fn shutdown(mut self, timeout: Duration) {
-        if self.root.cast(supervision::Msg::Stop { timeout }).is_ok() {
+        if self.root.cast(convoy_supervision::Msg::Stop { timeout }).is_ok() {
             self.ended().await;
         }
     }

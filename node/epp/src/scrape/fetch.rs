@@ -4,7 +4,7 @@ use std::{fmt, io, time::Duration};
 
 use bytes::Bytes;
 use convoy_picking::{
-    endpoints::PoolEndpoint,
+    endpoints::{PoolEndpoint, ScrapePace},
     settings::{EngineMetrics, MetricsSource, Scheme},
 };
 use http::{Request, Response, StatusCode, Uri, header};
@@ -16,7 +16,6 @@ use tokio_rustls::TlsConnector;
 use super::{
     connection::{BodyError, ScrapeConnection, ScrapeHandshakeError},
     connections::ScrapeConnections,
-    pace::ScrapePace,
     target::ScrapeTarget,
     tls::{ScrapeTlsError, client_config},
 };

@@ -3,10 +3,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use convoy_picking::endpoints::PoolEndpoint;
-use convoy_system::clock;
+use convoy_system::{clock, repeated_lines::RepeatedLines};
 
 use super::{fetch::FetchError, page::ScrapedPage, wanted::Wanted};
-use crate::logging::RepeatedLines;
 
 /// The log lines about metrics pages. Clones share them, so that an endpoint that comes and goes, or a thousand that
 /// fail at once, do not fill the log.
@@ -124,10 +123,10 @@ mod tests {
     use std::{io::ErrorKind, time::Duration};
 
     use convoy_picking::settings::EngineMetrics;
+    use convoy_serving::fixture::endpoint;
     use http::StatusCode;
 
     use super::*;
-    use crate::prefix::tests::endpoint;
 
     fn page() -> ScrapedPage {
         ScrapedPage { found: 3, ..ScrapedPage::default() }

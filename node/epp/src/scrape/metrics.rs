@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
+use convoy_serving::metrics::{current, legacy};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -9,7 +10,6 @@ use prometheus_client::{
 };
 
 use super::fetch::FetchError;
-use crate::metrics::{current, legacy};
 
 /// Metrics of all scrapers together. Clones count together.
 #[derive(Clone, Debug, Default)]

@@ -8,11 +8,7 @@ mod health;
 
 mod connections;
 
-mod duty;
-
 mod schedule;
-
-mod pace;
 
 mod fetch;
 
@@ -34,12 +30,10 @@ mod metrics;
 
 pub use connection::{Dial, DialledSocket};
 pub use connections::ScrapeConnections;
-pub use duty::{ScrapeAttempt, ScrapeDuty};
 pub use fetch::{PageLimits, PageSource, SourceError};
 pub use health::ScrapeLog;
 pub use metrics::ScrapeMetrics;
 pub use once::fetch_once;
-pub use pace::ScrapePace;
 pub use page::{ScrapedPage, read};
 pub use schedule::ScrapeTicks;
 pub use tls::ScrapeTlsError;

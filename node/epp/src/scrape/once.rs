@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use convoy_picking::endpoints::ScrapePace;
 
 use super::{
     connections::ScrapeConnections,
     fetch::{Fetcher, PageSource},
-    pace::ScrapePace,
     target::ScrapeTarget,
 };
 

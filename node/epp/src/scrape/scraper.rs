@@ -7,26 +7,26 @@
 
 use std::{future::pending, pin::pin, sync::Arc, time::Instant};
 
-use convoy_picking::endpoints::{EndpointEvent, PoolEndpoint, Sample};
-use convoy_system::clock;
+use convoy_picking::endpoints::{
+    EndpointEvent, PoolEndpoint, Sample, ScrapeAttempt, ScrapePace, ScrapedLoad,
+};
+use convoy_system::{
+    clock,
+    intake::{Intake, IntakeRefused},
+};
 use tokio::time::sleep_until;
 
 use super::{
     connections::ScrapeConnections,
-    duty::ScrapeAttempt,
     fetch::{Fetcher, PageSource},
     health::{ScrapeHealth, ScrapeLog},
     metrics::ScrapeMetrics,
-    pace::ScrapePace,
     page::{self, ScrapedPage},
     schedule::ScrapeSchedule,
     target::ScrapeTarget,
     wanted::Wanted,
 };
-use crate::{
-    pool::{NewestLoad, ScrapedLoad, book::BookMessage},
-    supervision::{Intake, IntakeRefused},
-};
+use crate::pool::{NewestLoad, book::BookMessage};
 
 /// What a scraper starts with.
 #[derive(Clone)]

@@ -13,27 +13,20 @@ use std::{
 };
 
 use convoy_picking::{
-    endpoints::{EndpointKey, Member, PoolEndpoint, View},
+    endpoints::{EndpointKey, Member, PoolEndpoint, ScrapeAttempt, ScrapeDuty, ScrapePace, View},
     settings::MetricsExtractor,
 };
+use convoy_serving::published::PublishedView;
+use convoy_supervision::{ChildSpec, Children, OwnedTask, Policy};
+use convoy_system::intake::Intake;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::watch;
 
 use super::{
-    connections::ScrapeConnections,
-    duty::{ScrapeAttempt, ScrapeDuty},
-    fetch::PageSource,
-    health::ScrapeLog,
-    metrics::ScrapeMetrics,
-    pace::ScrapePace,
-    schedule::ScrapeTicks,
-    scraper,
-    wanted::Wanted,
+    connections::ScrapeConnections, fetch::PageSource, health::ScrapeLog, metrics::ScrapeMetrics,
+    schedule::ScrapeTicks, scraper, wanted::Wanted,
 };
-use crate::{
-    pool::{PublishedView, book::BookMessage},
-    supervision::{self, ChildSpec, Children, Intake, OwnedTask, Policy},
-};
+use crate::pool::book::BookMessage;
 
 /// The messages of the parent of the scrapers.
 #[derive(Debug)]
@@ -66,7 +59,7 @@ pub struct Arguments {
     pub metrics: ScrapeMetrics,
     pub log: ScrapeLog,
     pub connections: ScrapeConnections,
-    pub supervision: supervision::ActorMetrics,
+    pub supervision: convoy_supervision::ActorMetrics,
 }
 
 /// The scrapers.
@@ -169,8 +162,15 @@ impl State {
         let ours: Vec<_> = ours.map(|member| (ScraperKey::new(&member.endpoint), member)).collect();
         let wanted: BTreeSet<_> = ours.iter().map(|(key, _)| key).collect();
         self.scrapers.retain(|key| wanted.contains(key));
-        self.arguments.pace.set_endpoints(ours.len());
-        self.arguments.connections.set_endpoints(ours.len());
+        let endpoints = ours.len();
+        if let Some(interval) = self.arguments.pace.set_endpoints(endpoints) {
+            tracing::info!(
+                endpoints,
+                ?interval,
+                "metrics pages are read less often, since there are many"
+            );
+        }
+        self.arguments.connections.set_endpoints(endpoints);
         for (key, member) in ours {
             if !self.scrapers.contains(&key) {
                 let scraper = self.arguments.scraper(member)?;

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use convoy_serving::spans::Traces;
 use hyper_rustls::{ConfigBuilderExt as _, HttpsConnectorBuilder};
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_http::hyper::HyperClient;
@@ -24,7 +25,7 @@ use rustls::{
 };
 use tokio::runtime::Runtime;
 
-use super::{TraceSettings, Traces, settings::TraceProtocol};
+use super::{TraceSettings, settings::TraceProtocol};
 
 /// The service's name unless `OTEL_SERVICE_NAME` or `OTEL_RESOURCE_ATTRIBUTES` gives another one.
 const SERVICE_NAME: &str = "llm-d-epp";
@@ -112,8 +113,7 @@ impl TraceExport {
         };
         let tracer = provider.tracer("convoy");
         super::process::export(tracer.clone());
-        let (sampling, baggage) = (settings.sampling, settings.baggage.clone().into());
-        Ok((Self { provider, runtime }, Traces { tracer, sampling, baggage }))
+        Ok((Self { provider, runtime }, Traces::new(tracer, settings.sampling, &settings.baggage)))
     }
 
     /// Sends what is left, and ends.

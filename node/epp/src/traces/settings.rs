@@ -3,6 +3,8 @@
 
 use std::{path::PathBuf, str::FromStr, time::Duration};
 
+use convoy_serving::spans::Sampling;
+
 /// Where spans go, and how many.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TraceSettings {
@@ -22,15 +24,6 @@ pub struct TraceSettings {
 pub enum TraceProtocol {
     Grpc,
     HttpProtobuf,
-}
-
-/// Which requests have spans.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sampling {
-    /// Whether requests with a caller's span are sampled as that is.
-    pub follows_parent: bool,
-    /// The share of the others.
-    pub ratio: f64,
 }
 
 /// A variable has a value that means nothing.
@@ -150,16 +143,6 @@ fn sampling(
         }
     };
     Ok(Sampling { follows_parent, ratio })
-}
-
-impl Sampling {
-    /// Whether a request is sampled whose caller's span is sampled, or not, or missing.
-    pub(super) fn samples(self, parent: Option<bool>, random: &mut fastrand::Rng) -> bool {
-        match parent.filter(|_| self.follows_parent) {
-            Some(is_sampled) => is_sampled,
-            None => random.f64() < self.ratio,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl Standing {
     #[must_use]
     pub fn after(self, event: EndpointEvent, now: Duration, lot: u8) -> Self {
         let pauses = |trouble: EndpointTrouble| {
-            let apart = (trouble.pause() / 4).min(APART_MAX) * lot.into() / u8::MAX.into();
+            let apart = (trouble.pause() / 4).min(APART_MAX) * u32::from(lot) / u32::from(u8::MAX);
             Self { trouble, retry_at: now + trouble.pause() + apart }
         };
         match (event, self.trouble) {

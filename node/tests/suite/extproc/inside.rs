@@ -9,14 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use convoy_epp::{
-    bounds::{self, Bounds},
-    cluster::ReplicatedLog,
-    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
-    pool::{PublishedPolicies, PublishedSpeeds, PublishedView},
-    prefix,
-};
 use convoy_http2::{Connection, Event, Limits, StreamId, budget::Budget};
 use convoy_picking::{
     config::{ConfigSource, Overrides, load},
@@ -25,6 +17,14 @@ use convoy_picking::{
 use convoy_plugins::PLUGINS;
 use convoy_prefix_index::{HashParams, HashVersion};
 use convoy_proto::ext_proc::{ProcessingRequest, ProcessingResponse};
+use convoy_replication::{cluster::ReplicatedLog, sightings};
+use convoy_serving::{
+    bounds::{self, Bounds},
+    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
+    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    prefix,
+    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
+};
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
 use prost::Message as _;
@@ -51,7 +51,7 @@ pub(super) fn thread_context() -> ThreadContext {
     };
     let picks = PickMetrics::register(&mut registry);
     let metrics = (&mut registry, picks.clone());
-    let applier = prefix::Arguments::new(
+    let applier = sightings::Arguments::new(
         params,
         (settings, bounds),
         view.clone(),

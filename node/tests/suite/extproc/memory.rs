@@ -2,8 +2,8 @@
 //! kept without need keeps 64 KB.
 
 use bytes::Bytes;
-use convoy_epp::extproc::{Exchange, ThreadContext};
 use convoy_proto::ext_proc::ProcessingRequest;
+use convoy_serving::extproc::{Exchange, ThreadContext};
 use convoy_system::clock;
 use prost::{
     Message as _,

@@ -60,7 +60,7 @@ const OLDER: [(&str, &str, &str, &str); 32] = [
 
 /// Which packages of the workspace a package may depend on, outside of its tests; the lowest layer comes first. A
 /// package may name only those above its own row.
-const WALLS: [(&str, &[&str]); 18] = [
+const WALLS: [(&str, &[&str]); 21] = [
     ("prefix-index", &[]),
     ("proto", &[]),
     ("raft/histogram", &[]),
@@ -74,6 +74,25 @@ const WALLS: [(&str, &[&str]); 18] = [
     ("node/plugins", &["notation", "picking"]),
     ("node/credentials", &["system"]),
     ("node/kubernetes", &["picking", "system"]),
+    ("node/supervision", &["system"]),
+    (
+        "node/serving",
+        &["formats", "http2", "notation", "picking", "prefix-index", "proto", "system"],
+    ),
+    (
+        "node/replication",
+        &[
+            "credentials",
+            "kubernetes",
+            "picking",
+            "prefix-index",
+            "proto",
+            "raft",
+            "serving",
+            "supervision",
+            "system",
+        ],
+    ),
     (
         "node/epp",
         &[
@@ -86,6 +105,9 @@ const WALLS: [(&str, &[&str]); 18] = [
             "prefix-index",
             "proto",
             "raft",
+            "replication",
+            "serving",
+            "supervision",
             "system",
         ],
     ),
@@ -105,7 +127,10 @@ const WALLS: [(&str, &[&str]); 18] = [
             "prefix-index",
             "proto",
             "raft",
+            "replication",
+            "serving",
             "simulation",
+            "supervision",
             "system",
             "tests",
         ],
@@ -234,6 +259,13 @@ fn pure_packages_do_without_sockets_and_runtimes() {
         asked.filter(|name| IMPURE.contains(&&**name)).map(move |name| format!("{package}: {name}"))
     });
     none(&impure.collect::<Vec<_>>());
+}
+
+#[test]
+fn requests_pass_neither_actors_nor_the_log() {
+    let mut asked = dependencies("node/serving");
+    asked.retain(|name| ["ractor", "openraft"].contains(&&**name));
+    none(&asked);
 }
 
 #[test]

@@ -15,7 +15,7 @@ const LONGER: [(&str, &str); 0] = [];
 const SLEEPS: [(&str, &str); 25] = [
     ("node/eppctl/src/bench/precise_timer.rs", "it schedules a load"),
     ("node/epp/src/pool/file/tests.rs", "polls until the file was read"),
-    ("node/epp/src/metrics/page.rs", "a slow page, while others are requested"),
+    ("node/epp/src/metrics_port/page.rs", "a slow page, while others are requested"),
     ("node/epp/src/replica/tree/tests.rs", "polls until actors have changed"),
     ("raft/tests/suite/store/crash.rs", "kills at a random time"),
     ("tests/src/body.rs", "a body that pauses between its parts"),
@@ -46,13 +46,13 @@ const SLEEPS: [(&str, &str); 25] = [
 /// The request path, where nothing may wait for another thread.
 const WITHOUT_LOCKS: [&str; 8] = [
     "node/http2/src/",
-    "node/epp/src/extproc/",
-    "node/epp/src/metrics/histogram.rs",
-    "node/epp/src/metrics/recorder.rs",
+    "node/serving/src/extproc/",
+    "node/serving/src/metrics/histogram.rs",
+    "node/serving/src/metrics/recorder.rs",
     "node/formats/src/",
     "node/plugins/src/",
     "node/picking/src/scheduling/",
-    "node/epp/src/server/streams.rs",
+    "node/serving/src/server/streams.rs",
 ];
 
 #[test]

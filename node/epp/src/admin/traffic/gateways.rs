@@ -1,15 +1,13 @@
 //! What is wrong with gateways, and with the requests of the pool as a whole.
 
 use convoy_picking::endpoints::AnswerSum;
+use convoy_serving::metrics::GatewayFault;
 
 use super::{
     TrafficWindow,
     sums::{CASES_MIN, TrafficSums, is_unusual, real, share},
 };
-use crate::{
-    admin::attention::{Problem, ProblemKind, kinds},
-    metrics::GatewayFault,
-};
+use crate::admin::attention::{Problem, ProblemKind, kinds};
 
 /// The weight of one look in what is usual, which so is of the last ten minutes.
 const LOOK_WEIGHT: f64 = 1.0 / 150.0;

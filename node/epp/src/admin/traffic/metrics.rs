@@ -3,6 +3,7 @@
 use std::fmt::Error;
 
 use convoy_picking::endpoints::AnswerSum;
+use convoy_serving::published::PublishedView;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -10,7 +11,6 @@ use prometheus_client::{
 };
 
 use super::sums::{TrafficSums, share};
-use crate::pool::PublishedView;
 
 /// Each sum with its name after `convoy_endpoint_`, and its help.
 const SHOWN: [(AnswerSum, &str, &str); 10] = [

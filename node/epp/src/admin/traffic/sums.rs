@@ -2,9 +2,8 @@
 
 use convoy_picking::endpoints::{AnswerSum, InFlight, LATE_STEPS};
 use convoy_proto::admin::TrafficFigures;
+use convoy_serving::metrics::GatewayFault;
 use serde::{Deserialize, Serialize};
-
-use crate::metrics::GatewayFault;
 
 /// By the position of [`AnswerSum`] for endpoints, or of [`GatewayFault`] for gateways. Missing ones are 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use convoy_picking::endpoints::{EndpointAnswers, EndpointEvent, InFlight, Load, Sample};
+use convoy_serving::{
+    fixture::{endpoint, view},
+    metrics::GatewayFault,
+};
 use convoy_system::clock;
 
 use super::*;
-use crate::{
-    metrics::GatewayFault,
-    prefix::tests::{endpoint, view},
-};
 
 /// Three endpoints, of which the first has the troubles.
 struct JudgedPool {

@@ -8,11 +8,11 @@ use convoy_raft::{
     identity::ReplicaName,
     peers::{Address, BadAddress, BadPeers, DeclaredSize, Peers},
 };
+use convoy_replication::cluster::{PeersResolver, PeersSecurity, Reach, Settings, Waits};
 
 use super::refused;
-use crate::{
-    cluster::{PeersResolver, PeersSecurity, Reach, Settings, Waits},
-    command_line::{CommandLineError, Environment, arguments::GivenFlags, parsed::ClusterFlags},
+use crate::command_line::{
+    CommandLineError, Environment, arguments::GivenFlags, parsed::ClusterFlags,
 };
 
 /// A smaller index would hold next to nothing.

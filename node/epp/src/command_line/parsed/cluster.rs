@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::Waits;
+use convoy_replication::cluster::Waits;
 
 #[derive(Clone, Debug)]
 pub(in crate::command_line) struct ClusterFlags {

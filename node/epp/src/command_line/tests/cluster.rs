@@ -2,13 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use convoy_replication::cluster::{self, PeersResolver, PeersSecurity};
+use convoy_serving::accept::bind;
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::{
-    cluster::{self, PeersResolver, PeersSecurity},
-    listening::bind,
-};
 
 const PEERS: &str = "--cluster-peers=epp-0.epp:9010,epp-1.epp:9010,epp-2.epp:9010";
 

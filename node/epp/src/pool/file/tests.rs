@@ -7,18 +7,20 @@ use std::{
 };
 
 use convoy_notation::document::Document;
-use convoy_system::clock;
+use convoy_serving::published::{PublishedPolicies, PublishedView};
+use convoy_supervision::rewire;
+use convoy_system::{
+    clock,
+    intake::{Admitted, Intake},
+};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::{
-    pool::{
-        PublishedPolicies, PublishedView, Relist, SourceMetrics,
-        book::{self, BookMessage},
-        discovery::{Arguments, Msg, SourceFollower},
-    },
-    supervision::{Admitted, Intake},
+use crate::pool::{
+    Relist, SourceMetrics,
+    book::{self, BookMessage},
+    discovery::{Arguments, Msg, SourceFollower},
 };
 
 /// Stands in for the book, and forwards the names of each list.
@@ -68,7 +70,7 @@ impl Fixture {
         let (sender, lists) = mpsc::unbounded_channel();
         let (book, _) = Actor::spawn(None, Listener(sender), ()).await.unwrap();
         let intake = Intake::new(8);
-        intake.rewire(book);
+        rewire(&intake, book);
         let file = FileSource::new(path, true);
         let (source, policies) = (Arc::new(file.clone()), PublishedPolicies::default());
         let metrics = SourceMetrics::default();
@@ -182,7 +184,7 @@ async fn the_list_is_sent_again_on_request() {
     let mut fixture = Fixture::new(|at| write(&at.join("endpoints.yaml"), &["a"])).await;
     assert_eq!(fixture.listed().await, ["a"]);
     let relists = Intake::new(1);
-    relists.rewire(fixture.actor.clone());
+    rewire(&relists, fixture.actor.clone());
     relists.offer(Relist).unwrap();
     assert_eq!(fixture.listed().await, ["a"]);
 }

@@ -1,0 +1,194 @@
+//! The book's records: the endpoints that the source lists, and the last load of each.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    EndpointEvent, EndpointKey, InFlight, ListedEndpoint, Load, Member, PoolEndpoint, PoolEvent,
+    Sample, Slots, View,
+};
+
+/// The load that one scrape of an endpoint brought.
+#[derive(Clone, Debug)]
+pub struct ScrapedLoad {
+    /// The endpoint as it was when the scrape began.
+    pub endpoint: Arc<PoolEndpoint>,
+    pub sample: Sample,
+}
+
+/// What a message changed, the least first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PoolChange {
+    Nothing,
+    Loads,
+    /// The endpoints in the pool, their descriptions, or their readiness.
+    Members,
+}
+
+/// Every endpoint of the pool, by key.
+#[derive(Debug)]
+pub struct PoolRecords {
+    records: BTreeMap<EndpointKey, PoolRecord>,
+    slots: Arc<Slots>,
+}
+
+#[derive(Debug)]
+struct PoolRecord {
+    member: Member,
+    /// The source names incarnations, so signs of a restart on the page are ignored.
+    has_incarnation: bool,
+}
+
+impl PoolRecords {
+    /// Continues from `view`.
+    pub fn from_view(view: &View, slots: Arc<Slots>) -> Self {
+        let record = |member: &Member| {
+            (
+                member.endpoint.key.clone(),
+                PoolRecord { member: member.clone(), has_incarnation: true },
+            )
+        };
+        Self { records: view.members.iter().map(record).collect(), slots }
+    }
+
+    pub fn view(&self) -> View {
+        View { members: self.records.values().map(|record| record.member.clone()).collect() }
+    }
+
+    pub fn apply(&mut self, event: PoolEvent) -> PoolChange {
+        match event {
+            PoolEvent::Listed(listed) => self.replace(listed),
+            PoolEvent::Upserted(listed) => self.upsert(listed),
+            PoolEvent::Removed(key) => match self.records.remove(&key) {
+                Some(_) => PoolChange::Members,
+                None => PoolChange::Nothing,
+            },
+        }
+    }
+
+    fn replace(&mut self, listed: Vec<ListedEndpoint>) -> PoolChange {
+        let mut before = std::mem::take(&mut self.records);
+        let mut changed = PoolChange::Nothing;
+        for listed in listed {
+            if let Some(record) = before.remove(&listed.key) {
+                self.records.insert(listed.key.clone(), record);
+            }
+            changed = changed.max(self.upsert(listed));
+        }
+        if before.is_empty() { changed } else { PoolChange::Members }
+    }
+
+    fn upsert(&mut self, listed: ListedEndpoint) -> PoolChange {
+        let has_incarnation = listed.incarnation.is_some();
+        let Some(record) = self.records.get_mut(&listed.key) else {
+            let member = Member {
+                ready: listed.ready,
+                endpoint: Arc::new(new_life(listed.clone(), &self.slots)),
+                sample: None,
+            };
+            self.records.insert(listed.key, PoolRecord { member, has_incarnation });
+            return PoolChange::Members;
+        };
+        record.has_incarnation = has_incarnation;
+        let member = &mut record.member;
+        let endpoint = &member.endpoint;
+        let is_new_life = has_incarnation && endpoint.incarnation != listed.incarnation;
+        let is_described_alike =
+            endpoint.labels == listed.labels && endpoint.metrics_host == listed.metrics_host;
+        if !is_new_life && is_described_alike && member.ready == listed.ready {
+            return PoolChange::Nothing;
+        }
+        member.ready = listed.ready;
+        if is_new_life {
+            *member = Member {
+                ready: listed.ready,
+                endpoint: Arc::new(new_life(listed, &self.slots)),
+                sample: None,
+            };
+        } else if !is_described_alike {
+            member.endpoint = Arc::new(PoolEndpoint {
+                labels: listed.labels,
+                metrics_host: listed.metrics_host,
+                ..PoolEndpoint::clone(endpoint)
+            });
+        }
+        PoolChange::Members
+    }
+
+    /// Records the load of an endpoint. The load of another incarnation is dropped.
+    pub fn update_load(&mut self, scraped: ScrapedLoad) -> PoolChange {
+        let Some(record) = self.records.get_mut(&scraped.endpoint.key) else {
+            return PoolChange::Nothing;
+        };
+        let member = &mut record.member;
+        if !member.endpoint.in_flight.same(&scraped.endpoint.in_flight) {
+            return PoolChange::Nothing;
+        }
+        let before = member.sample.as_ref();
+        if before.is_some_and(|before| scraped.sample.sampled_at <= before.sampled_at) {
+            return PoolChange::Nothing;
+        }
+        let restarted = !record.has_incarnation
+            && before.is_some_and(|before| shows_restart(&before.load, &scraped.sample.load));
+        if !restarted {
+            let health = member.endpoint.in_flight.health();
+            health.learn(EndpointEvent::PageRead, scraped.sample.sampled_at, 0);
+            member.sample = Some(Arc::new(scraped.sample));
+            return PoolChange::Loads;
+        }
+        let ended = &member.endpoint;
+        let in_flight = InFlight::default();
+        let sample = Sample { counted: in_flight.tally(), ..scraped.sample };
+        member.sample = Some(Arc::new(sample));
+        member.endpoint = Arc::new(PoolEndpoint {
+            incarnation: Some(successor(ended.incarnation.as_deref())),
+            slot: self.slots.claim(&in_flight),
+            in_flight,
+            ..PoolEndpoint::clone(ended)
+        });
+        PoolChange::Members
+    }
+}
+
+fn new_life(listed: ListedEndpoint, slots: &Slots) -> PoolEndpoint {
+    let in_flight = InFlight::default();
+    PoolEndpoint {
+        address_text: listed.key.address.to_string(),
+        key: listed.key,
+        metrics_host: listed.metrics_host,
+        labels: listed.labels,
+        incarnation: listed.incarnation,
+        slot: slots.claim(&in_flight),
+        in_flight,
+    }
+}
+
+/// Engines compute their start from the boot time, which may jump by a second when the clock is set.
+const PROCESS_START_JITTER_S: f64 = 1.5;
+
+/// Two replicas may scrape one endpoint for a while, and the older page may arrive last. Its counters are then a little
+/// lower; after a restart they are close to zero.
+const RESTART_COUNT_RATIO: f64 = 0.5;
+
+/// Whether the engine restarted between two loads.
+fn shows_restart(before: &Load, after: &Load) -> bool {
+    let started = before.process_start_s.zip(after.process_start_s);
+    let counted = before.lifetime_tokens.zip(after.lifetime_tokens);
+    started.is_some_and(|(before, after)| PROCESS_START_JITTER_S < (after - before).abs())
+        || counted.is_some_and(|(before, after)| after < before * RESTART_COUNT_RATIO)
+}
+
+/// Names the incarnation after a restart that the source did not report.
+fn successor(incarnation: Option<&str>) -> String {
+    let seen = incarnation.and_then(restarts_seen).unwrap_or(0);
+    format!("{RESTART}{}", seen.saturating_add(1))
+}
+
+const RESTART: &str = "restart-";
+
+/// The number of restarts in an incarnation that this replica named; `None` if the source named it.
+pub fn restarts_seen(incarnation: &str) -> Option<u64> {
+    incarnation.strip_prefix(RESTART)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests;

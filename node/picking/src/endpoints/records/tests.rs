@@ -1,0 +1,191 @@
+//! What an endpoint keeps, and what starts over, when the pool changes.
+
+use std::time::{Duration, Instant};
+
+use super::*;
+
+fn listed(name: &str) -> ListedEndpoint {
+    ListedEndpoint {
+        key: EndpointKey {
+            namespace: "default".into(),
+            name: name.into(),
+            address: ([10, 0, 0, 1], 8000).into(),
+        },
+        metrics_host: "10.0.0.1:8000".into(),
+        labels: BTreeMap::new(),
+        ready: true,
+        incarnation: None,
+    }
+}
+
+fn incarnation(name: &str, incarnation: &str) -> ListedEndpoint {
+    ListedEndpoint { incarnation: Some(incarnation.into()), ..listed(name) }
+}
+
+fn pool(endpoints: &[ListedEndpoint]) -> PoolRecords {
+    let mut pool = PoolRecords::from_view(&View::default(), Arc::default());
+    pool.apply(PoolEvent::Listed(endpoints.to_vec()));
+    pool
+}
+
+fn endpoint(pool: &PoolRecords, name: &str) -> Arc<PoolEndpoint> {
+    let view = pool.view();
+    let member = view.members.iter().find(|member| member.endpoint.key.name == name);
+    Arc::clone(&member.unwrap().endpoint)
+}
+
+fn names(pool: &PoolRecords) -> Vec<String> {
+    pool.view().members.iter().map(|member| member.endpoint.key.name.clone()).collect()
+}
+
+fn scraped(pool: &PoolRecords, name: &str, at: Instant, load: Load) -> ScrapedLoad {
+    ScrapedLoad { endpoint: endpoint(pool, name), sample: sample(at, load) }
+}
+
+fn sample(sampled_at: Instant, load: Load) -> Sample {
+    Sample::new(load, sampled_at)
+}
+
+fn started(process_start_s: f64) -> Load {
+    Load { process_start_s: Some(process_start_s), ..Load::default() }
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn a_list_replaces_the_pool_and_the_view_is_ordered_by_key() {
+    let mut pool = pool(&[listed("b"), listed("a")]);
+    assert_eq!(names(&pool), ["a", "b"]);
+    assert_eq!(pool.apply(PoolEvent::Listed(vec![listed("c"), listed("b")])), PoolChange::Members);
+    assert_eq!(names(&pool), ["b", "c"]);
+    assert_eq!(pool.apply(PoolEvent::Listed(vec![])), PoolChange::Members);
+    assert_eq!(names(&pool), Vec::<String>::new());
+}
+
+#[test]
+fn events_one_by_one_do_what_a_list_does() {
+    let mut pool = pool(&[listed("a")]);
+    assert_eq!(pool.apply(PoolEvent::Upserted(listed("b"))), PoolChange::Members);
+    assert_eq!(pool.apply(PoolEvent::Upserted(listed("b"))), PoolChange::Nothing);
+    assert_eq!(pool.apply(PoolEvent::Removed(listed("a").key)), PoolChange::Members);
+    assert_eq!(pool.apply(PoolEvent::Removed(listed("a").key)), PoolChange::Nothing);
+    assert_eq!(names(&pool), ["b"]);
+}
+
+#[test]
+fn a_relist_of_the_same_changes_nothing() {
+    let mut pool = pool(&[listed("a"), incarnation("b", "1")]);
+    let before = endpoint(&pool, "a");
+    let again = PoolEvent::Listed(vec![incarnation("b", "1"), listed("a")]);
+    assert_eq!(pool.apply(again), PoolChange::Nothing);
+    assert!(Arc::ptr_eq(&before, &endpoint(&pool, "a")));
+}
+
+#[test]
+fn a_readiness_flap_keeps_the_endpoint_and_its_sample() {
+    let mut pool = pool(&[listed("a")]);
+    let before = endpoint(&pool, "a");
+    let now = convoy_system::clock::now();
+    pool.update_load(scraped(&pool, "a", now, Load::default()));
+    let unready = ListedEndpoint { ready: false, ..listed("a") };
+    assert_eq!(pool.apply(PoolEvent::Upserted(unready)), PoolChange::Members);
+    let member = pool.view().members[0].clone();
+    assert!(!member.ready && member.sample.is_some());
+    assert!(Arc::ptr_eq(&before, &member.endpoint));
+}
+
+#[test]
+fn another_description_keeps_slot_and_counts() {
+    let mut pool = pool(&[listed("a")]);
+    let before = endpoint(&pool, "a");
+    before.in_flight.started(1, 0);
+    let relabelled =
+        ListedEndpoint { labels: [("role".into(), "decode".into())].into(), ..listed("a") };
+    assert_eq!(pool.apply(PoolEvent::Listed(vec![relabelled])), PoolChange::Members);
+    let after = endpoint(&pool, "a");
+    assert_eq!(after.labels["role"], "decode");
+    assert_eq!((after.slot, after.in_flight.requests()), (before.slot, 1));
+}
+
+#[test]
+fn another_incarnation_has_another_slot() {
+    let mut pool = pool(&[incarnation("a", "1")]);
+    let before = endpoint(&pool, "a");
+    before.in_flight.started(1, 0);
+    let now = convoy_system::clock::now();
+    pool.update_load(scraped(&pool, "a", now, started(1.0)));
+    assert_eq!(pool.apply(PoolEvent::Upserted(incarnation("a", "2"))), PoolChange::Members);
+    let after = endpoint(&pool, "a");
+    assert_eq!((after.slot, after.in_flight.requests()), (1, 0));
+    assert!(pool.view().members[0].sample.is_none());
+    let late = ScrapedLoad { endpoint: before, sample: sample(now + SECOND, started(1.0)) };
+    assert_eq!(pool.update_load(late), PoolChange::Nothing);
+}
+
+#[test]
+fn an_older_page_does_not_replace_a_younger_one() {
+    let mut pool = pool(&[listed("a")]);
+    let now = convoy_system::clock::now();
+    assert_eq!(
+        pool.update_load(scraped(&pool, "a", now + SECOND, started(1.0))),
+        PoolChange::Loads
+    );
+    assert_eq!(pool.update_load(scraped(&pool, "a", now, started(1.0))), PoolChange::Nothing);
+    let unlisted = ScrapedLoad {
+        endpoint: Arc::new(new_life(listed("b"), &Slots::default())),
+        sample: sample(now, Load::default()),
+    };
+    assert_eq!(pool.update_load(unlisted), PoolChange::Nothing);
+}
+
+#[test]
+fn a_page_that_shows_a_restart_begins_another_incarnation() {
+    let counted = |tokens| Load { lifetime_tokens: Some(tokens), ..Load::default() };
+    let rows = [
+        (started(100.0), started(100.0), false),
+        (started(100.0), started(101.0), false),
+        (started(100.0), started(103.0), true),
+        (started(100.0), Load::default(), false),
+        (Load::default(), started(100.0), false),
+        (counted(5.0), counted(5.0), false),
+        // An older page of another replica's came last.
+        (counted(5.0), counted(4.0), false),
+        (counted(5.0), counted(1.0), true),
+    ];
+    for (before, after, restarted) in rows {
+        let mut pool = pool(&[listed("a")]);
+        let now = convoy_system::clock::now();
+        let first = endpoint(&pool, "a");
+        pool.update_load(scraped(&pool, "a", now, before.clone()));
+        pool.update_load(scraped(&pool, "a", now + SECOND, after.clone()));
+        let second = endpoint(&pool, "a");
+        assert_eq!(!second.in_flight.same(&first.in_flight), restarted, "{before:?} {after:?}");
+        assert_eq!(second.incarnation.is_some(), restarted);
+        assert_eq!(pool.view().members[0].sample.as_ref().unwrap().load, after);
+        // A list without incarnations does not undo a restart that the page showed.
+        assert_eq!(pool.apply(PoolEvent::Listed(vec![listed("a")])), PoolChange::Nothing);
+    }
+}
+
+#[test]
+fn incarnations_from_the_source_override_restarts_seen_on_the_page() {
+    let mut pool = pool(&[incarnation("a", "1")]);
+    let now = convoy_system::clock::now();
+    pool.update_load(scraped(&pool, "a", now, started(100.0)));
+    let later = scraped(&pool, "a", now + SECOND, started(900.0));
+    assert_eq!(pool.update_load(later), PoolChange::Loads);
+}
+
+#[test]
+fn a_pool_restored_from_a_view_keeps_every_incarnation() {
+    let slots = Arc::<Slots>::default();
+    let mut first = PoolRecords::from_view(&View::default(), Arc::clone(&slots));
+    first.apply(PoolEvent::Listed(vec![listed("a"), incarnation("b", "1")]));
+    let view = first.view();
+    drop(first);
+    let mut second = PoolRecords::from_view(&view, slots);
+    let again = PoolEvent::Listed(vec![listed("a"), incarnation("b", "1")]);
+    assert_eq!(second.apply(again), PoolChange::Nothing);
+    assert_eq!(second.apply(PoolEvent::Upserted(listed("c"))), PoolChange::Members);
+    assert_eq!(endpoint(&second, "c").slot, 2);
+}

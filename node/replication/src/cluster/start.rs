@@ -1,0 +1,166 @@
+//! Prepares this replica's part in its cluster: reads the keys, but starts no actor.
+
+use std::{io, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use convoy_picking::settings::PrefixSettings;
+use convoy_prefix_index::{HOLDING_BYTES, HashParams, HashVersion};
+use convoy_raft::{
+    cluster::{Founding, Merger, NoNames},
+    transport::{Destination, Frames, Lane, LinkError, Transport},
+};
+use convoy_serving::published::PublishedView;
+use convoy_supervision::{ChildSpec, Policy};
+use convoy_system::clock;
+use futures_util::{future::BoxFuture, stream::BoxStream};
+use prometheus_client::registry::Registry;
+
+use super::{
+    ApplySubscriber, ReplicaHost, ReplicatedLog, Settings,
+    driver::LogDriver,
+    error::ClusterError,
+    host::{self, HostNetwork},
+    keeper,
+    metrics::{ClusterGauges, ClusterMetrics},
+    opening::{self, InUse, LogOpening},
+    secret,
+};
+use crate::{
+    gossip,
+    links::{Hear, Receivers},
+};
+
+/// A replica's part in its cluster, prepared.
+pub struct ClusterParts {
+    settings: Settings,
+    pool: String,
+    founding: Founding,
+    log: ReplicatedLog,
+    host: ReplicaHost,
+    metrics: ClusterMetrics,
+}
+
+/// The receivers of what the log and the other replicas send.
+#[derive(Clone)]
+pub struct Subscribers {
+    /// Outcomes of entries.
+    pub log: ApplySubscriber,
+    /// Hints.
+    pub hints: Arc<dyn Hear>,
+}
+
+impl ClusterParts {
+    /// Reads the keys. `pool` is the pool's name with its namespace. If this replica forms the cluster, its blocks have
+    /// `block_bytes`.
+    pub fn prepare(
+        settings: Settings,
+        (pool, block_bytes): (String, u32),
+        host: ReplicaHost,
+        registry: &mut Registry,
+    ) -> Result<Self, ClusterError> {
+        let secret = match &settings.secret_file {
+            Some(path) => Some((path.clone(), secret::read(path)?)),
+            None => None,
+        };
+        let key = match &secret {
+            Some((_, key)) => *key,
+            None => secret::draw().map_err(ClusterError::Random)?,
+        };
+        let hash = HashParams::new(key, block_bytes, HashVersion::V1);
+        let hash = hash.map_err(|fault| ClusterError::Random(io::Error::other(fault)))?;
+        let memberships_max = settings.index_bytes_max / HOLDING_BYTES;
+        let founding = Founding { hash, memberships_max };
+        let links = host.network.as_ref().map(|network| Arc::clone(&network.links));
+        let log = ReplicatedLog::new(links, secret, settings.waits.batch);
+        registry.register_collector(Box::new(ClusterGauges(log.clone())));
+        let metrics = ClusterMetrics::register(registry);
+        Ok(Self { settings, pool, founding, log, host, metrics })
+    }
+
+    /// The log, readable once the children run.
+    pub fn log(&self) -> &ReplicatedLog {
+        &self.log
+    }
+
+    /// The parameters of the cluster, if this replica forms it.
+    pub fn founding(&self) -> &Founding {
+        &self.founding
+    }
+
+    /// The actors, in start order. `view` is the pool, with the caches that `prefix` describes.
+    pub fn children(
+        self,
+        subscribers: Subscribers,
+        (view, gossip, prefix): (PublishedView, gossip::GossipHandle, PrefixSettings),
+        supervision: &convoy_supervision::ActorMetrics,
+    ) -> Vec<ChildSpec> {
+        let Self { settings, pool, founding, log, host, metrics } = self;
+        let ReplicaHost { storage, threads, network } = host;
+        let mut children = Vec::new();
+        let merger = Merger::new(clock::now);
+        let mut log_settings = LogOpening {
+            settings,
+            pool,
+            advertised: host::nowhere(),
+            founding: founding.clone(),
+            threads,
+            storage,
+            transport: Arc::new(NoPeers),
+            resolve: Arc::new(NoNames),
+            subscriber: subscribers.log,
+            merger: merger.clone(),
+        };
+        if let Some(HostNetwork { links, receive, advertised, resolve }) = network {
+            let receivers = Receivers { serve: Arc::new(log.clone()), hear: subscribers.hints };
+            children.extend(receive(receivers, supervision.clone()));
+            log_settings = LogOpening { advertised, transport: links, resolve, ..log_settings };
+        }
+        let merge = move || {
+            let metrics = metrics.clone();
+            merger.clone().run(move |entry| metrics.entry(entry))
+        };
+        children.push(ChildSpec::worker("merger", Policy::ESSENTIAL, merge));
+        let driving = opening::Arguments {
+            log: log.clone(),
+            threads,
+            opens: Arc::new(log_settings),
+            in_use: InUse::default(),
+            left_alone: None,
+        };
+        // Picks continue without a log, so no failure of it may end the process.
+        let driver = ChildSpec::actor("log-driver", DRIVER_POLICY, LogDriver, driving, |_| {});
+        children.push(driver);
+        let memberships_max = founding.memberships_max;
+        let keeping = keeper::Arguments { log, view, gossip, settings: prefix, memberships_max };
+        let keep = move || keeper::keep(keeping.clone());
+        children.push(ChildSpec::worker("pool-keeper", Policy::ESSENTIAL, keep));
+        children
+    }
+}
+
+const DRIVER_POLICY: Policy =
+    Policy { backoff_min: Duration::from_millis(100), ..Policy::ONE_OF_MANY };
+
+/// The transport of a cluster of one.
+#[derive(Debug)]
+pub(super) struct NoPeers;
+
+impl Transport for NoPeers {
+    fn call(
+        &self,
+        _to: &Destination,
+        _question: Bytes,
+        _timeout: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, LinkError>> {
+        Box::pin(std::future::ready(Err(LinkError::Closed)))
+    }
+
+    fn stream(
+        &self,
+        _to: &Destination,
+        _lane: Lane,
+        _frames: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'static, Result<Frames, LinkError>> {
+        Box::pin(std::future::ready(Err(LinkError::Closed)))
+    }
+}

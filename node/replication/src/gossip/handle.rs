@@ -1,0 +1,228 @@
+//! The gossiper's handle: links send it frames, scrapers send it attempts, and readers get the published status. It stays
+//! valid when the gossiper restarts.
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use convoy_picking::endpoints::ScrapeAttempt;
+use convoy_raft::identity::ReplicaName;
+use convoy_serving::{queue::RequestQueue, tenants::TenantAccounts};
+use convoy_supervision::rewire;
+use convoy_system::{
+    clock,
+    intake::{Admitted, Intake, IntakeRefused},
+};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use ractor::{ActorRef, Message};
+use tokio::sync::mpsc;
+
+use super::{mesh::GossipIdentity, status::GossipStatus};
+use crate::links::{Gossip, PeerLife, ReplicaNetwork};
+
+/// Messages that wait for the gossiper: what seven replicas send in 50 ms.
+const MESSAGES_WAITING_MAX: usize = 64;
+
+/// Before a message is offered again that found no room. Its sender waits meanwhile.
+const OFFER_RETRY_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Attempts that wait for the gossiper: one for each endpoint of a pool that fails as a whole.
+const ATTEMPTS_WAITING_MAX: usize = 1024;
+
+/// What links send to the gossiper.
+#[derive(Debug)]
+pub enum GossipMessage {
+    /// A replica takes frames, one at a time.
+    Connected {
+        to: PeerLife,
+        frames: mpsc::Sender<Bytes>,
+    },
+    /// A frame arrived. Streams are numbered in the order in which they began.
+    Received {
+        from: PeerLife,
+        stream: u64,
+        frame: Bytes,
+    },
+    Ended {
+        from: PeerLife,
+        stream: u64,
+    },
+    /// Hints are sent now: frames can share their TLS records.
+    SendWithHints,
+}
+
+/// Sends to the gossiper. Clones send to the same one.
+#[derive(Clone, Debug)]
+pub struct GossipHandle {
+    identity: Arc<GossipIdentity>,
+    messages: Intake<GossipMessage>,
+    attempts: Intake<ScrapeAttempt>,
+    streams: Arc<AtomicU64>,
+    /// Counts the starts of the gossiper.
+    starts: Arc<AtomicU64>,
+    status: Arc<ArcSwap<GossipStatus>>,
+    /// Hints will be sent within a few milliseconds.
+    hints_expected: Arc<AtomicBool>,
+    /// Empty if requests do not wait.
+    queue: Arc<OnceLock<RequestQueue>>,
+    /// Empty if tenants have no limits.
+    tenants: Arc<OnceLock<TenantAccounts>>,
+}
+
+impl GossipHandle {
+    /// For the replica that others know by `identity`. Refuses messages until [`Self::rewire`] is called.
+    pub fn new(identity: GossipIdentity) -> Self {
+        Self {
+            identity: Arc::new(identity),
+            messages: Intake::new(MESSAGES_WAITING_MAX),
+            attempts: Intake::new(ATTEMPTS_WAITING_MAX),
+            streams: Arc::default(),
+            starts: Arc::default(),
+            status: Arc::default(),
+            hints_expected: Arc::default(),
+            queue: Arc::default(),
+            tenants: Arc::default(),
+        }
+    }
+
+    /// For the replica of `links`, which carry its gossip from now on.
+    pub fn over(links: &dyn ReplicaNetwork) -> Self {
+        let identity = GossipIdentity { origin: links.origin(), started_at: clock::now() };
+        let handle = Self::new(identity);
+        links.gossip(Arc::new(handle.clone()));
+        handle
+    }
+
+    /// Makes `queue` one with those of the other replicas. Call it before the gossiper starts.
+    pub fn share_queue(&self, queue: RequestQueue) {
+        // It is called once.
+        drop(self.queue.set(queue));
+    }
+
+    pub(super) fn queue(&self) -> Option<&RequestQueue> {
+        self.queue.get()
+    }
+
+    /// Makes `tenants` one with the accounts of the other replicas. Call it once, before the gossiper starts.
+    pub fn share_tenants(&self, tenants: TenantAccounts) {
+        drop(self.tenants.set(tenants));
+    }
+
+    pub(super) fn tenants(&self) -> Option<&TenantAccounts> {
+        self.tenants.get()
+    }
+
+    /// This replica, as others know it.
+    pub fn origin(&self) -> &PeerLife {
+        &self.identity.origin
+    }
+
+    /// The same, however often the gossiper restarts.
+    pub(super) fn identity(&self) -> &GossipIdentity {
+        &self.identity
+    }
+
+    /// The status, at most a second old.
+    pub fn status(&self) -> Arc<GossipStatus> {
+        self.status.load_full()
+    }
+
+    pub(super) fn publish(&self, status: GossipStatus) {
+        self.status.store(Arc::new(status));
+    }
+
+    /// Whether a round should wait for hints. It does so once: the hints may have been dropped.
+    pub(super) fn take_hints_expected(&self) -> bool {
+        self.hints_expected.swap(false, Ordering::Relaxed)
+    }
+
+    /// Takes scrapers' attempts that brought no load.
+    pub fn attempts(&self) -> Intake<ScrapeAttempt> {
+        self.attempts.clone()
+    }
+
+    /// Sends to `gossiper` from now on.
+    pub fn rewire<M>(&self, gossiper: &ActorRef<M>)
+    where
+        M: Message + From<Admitted<GossipMessage>> + From<Admitted<ScrapeAttempt>>,
+    {
+        self.starts.fetch_add(1, Ordering::Relaxed);
+        rewire(&self.messages, gossiper.clone());
+        rewire(&self.attempts, gossiper.clone());
+    }
+
+    /// Sends `message` once there is room; false if no gossiper runs.
+    async fn send(&self, mut message: GossipMessage) -> bool {
+        loop {
+            match self.messages.offer(message) {
+                Ok(()) => return true,
+                Err(IntakeRefused::Stopped) => return false,
+                Err(IntakeRefused::Full(refused)) => message = refused,
+            }
+            tokio::time::sleep(OFFER_RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// For a replica without others.
+impl Default for GossipHandle {
+    fn default() -> Self {
+        let name = ReplicaName::new("alone").expect("letters make a name");
+        let origin = PeerLife { name, start: 0 };
+        Self::new(GossipIdentity { origin, started_at: clock::now() })
+    }
+}
+
+impl Gossip for GossipHandle {
+    fn frames_for(&self, to: PeerLife) -> BoxStream<'static, Bytes> {
+        let (frames, received) = mpsc::channel(1);
+        let handle = self.clone();
+        let connect = async move { handle.send(GossipMessage::Connected { to, frames }).await };
+        let frames =
+            stream::unfold(received, async |mut frames| Some((frames.recv().await?, frames)));
+        // Without a gossiper the channel is closed, and the stream ends.
+        stream::once(connect).filter_map(async |_| None).chain(frames).boxed()
+    }
+
+    fn receive(
+        &self,
+        from: PeerLife,
+        mut frames: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'static, ()> {
+        let handle = self.clone();
+        let stream = self.streams.fetch_add(1, Ordering::Relaxed);
+        let start = self.starts.load(Ordering::Relaxed);
+        async move {
+            while let Some(frame) = frames.next().await {
+                // A restarted gossiper needs a stream that begins with the whole state.
+                let is_known = handle.starts.load(Ordering::Relaxed) == start;
+                let received = GossipMessage::Received { from: from.clone(), stream, frame };
+                if !is_known || !handle.send(received).await {
+                    return;
+                }
+            }
+            handle.send(GossipMessage::Ended { from, stream }).await;
+        }
+        .boxed()
+    }
+
+    fn expect_hints(&self) {
+        self.hints_expected.store(true, Ordering::Relaxed);
+    }
+
+    fn send_with_hints(&self) {
+        self.hints_expected.store(false, Ordering::Relaxed);
+        // If it is refused, the next round follows at its usual time.
+        let _full = self.messages.offer(GossipMessage::SendWithHints);
+    }
+}

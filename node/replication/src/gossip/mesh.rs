@@ -1,0 +1,290 @@
+//! What this replica knows of the pool and of the other replicas: facts in, frames and duties out.
+//!
+//! Each replica sends what is its own: the endpoints that it lists, what it has sent there, and the loads that it
+//! scraped. Nothing is forwarded, so the last value from a replica is the current one.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use convoy_picking::endpoints::{ScrapeAttempt, ScrapeDuty, ScrapedLoad, View};
+use convoy_proto::replica::{Gossip, ModelText, QueuedTenant, TenantUse};
+use convoy_serving::queue::QueueTallies;
+use prost::Message as _;
+
+use super::{
+    delay::FrameDelays,
+    duty,
+    endpoints::{Attempt, GossipedEndpoints},
+    frame::{self, Cursor, LatestChanges, PendingChanges},
+    remote_replica::RemoteReplica,
+    status::GossipStatus,
+    wire::Garbled,
+};
+use crate::links::PeerLife;
+
+/// This life of this replica.
+#[derive(Clone, Debug)]
+pub struct GossipIdentity {
+    pub origin: PeerLife,
+    /// Frames say when they were made by the time since then.
+    pub started_at: Instant,
+}
+
+/// Other replicas at most. A cluster has far fewer.
+const OTHERS_MAX: usize = 64;
+
+/// A replica that has been silent for this long gets no share of the pool. Each sends a frame at least four times as
+/// often.
+const ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A replica that has been silent for this long is removed, even if its connection is open.
+const GONE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The state of gossip.
+#[derive(Debug)]
+pub struct Mesh {
+    me: GossipIdentity,
+    endpoints: GossipedEndpoints,
+    /// By their starts.
+    others: BTreeMap<u64, RemoteReplica>,
+    /// Those whose whole state has not arrived yet.
+    joining: BTreeMap<u64, RemoteReplica>,
+    delays: FrameDelays,
+    /// Numbers the updates.
+    updates: u64,
+    latest: LatestChanges,
+    status: GossipStatus,
+    /// What replicas said of their queues since the last [`Self::take_queues`].
+    queues: Vec<HeardQueue>,
+    /// What they have observed of prompts, by their starts, since the last [`Self::take_text`].
+    text: Vec<(u64, Vec<ModelText>)>,
+}
+
+/// What a replica said of its waiting requests, and of what tenants use.
+#[derive(Debug)]
+pub(super) struct HeardQueue {
+    /// The replica's start.
+    pub(super) from: u64,
+    /// What it said before does not count.
+    pub(super) begins: bool,
+    pub(super) made_at: Instant,
+    pub(super) rows: Vec<QueuedTenant>,
+    pub(super) tallies: QueueTallies,
+    pub(super) tenants: Vec<TenantUse>,
+}
+
+impl Mesh {
+    pub fn new(me: GossipIdentity) -> Self {
+        Self {
+            me,
+            endpoints: GossipedEndpoints::default(),
+            others: BTreeMap::new(),
+            joining: BTreeMap::new(),
+            delays: FrameDelays::default(),
+            updates: 0,
+            latest: LatestChanges::default(),
+            status: GossipStatus::default(),
+            queues: Vec::new(),
+            text: Vec::new(),
+        }
+    }
+
+    /// Takes over what changed in the view.
+    pub fn update(&mut self, view: &View) {
+        self.updates += 1;
+        if !self.endpoints.fits(view) {
+            self.endpoints.list(view, self.updates);
+        }
+        self.endpoints.update(view, self.updates);
+        self.latest = LatestChanges::of(&self.endpoints);
+    }
+
+    /// Records an attempt of this replica that brought no load.
+    pub fn attempted(&mut self, attempt: &ScrapeAttempt) {
+        let ScrapeAttempt { endpoint, at, failures } = attempt;
+        let index = self.endpoints.index_of(&endpoint.key);
+        let endpoint = index.and_then(|index| self.endpoints.get_mut(index));
+        if let Some(endpoint) = endpoint.filter(|endpoint| endpoint.listed.is_some()) {
+            self.updates += 1;
+            endpoint.attempt = Some(Attempt { at: *at, failures: *failures });
+            endpoint.changed.attempt = self.updates;
+            self.latest.other = self.updates;
+        }
+    }
+
+    /// What a replica at `cursor` has not received yet.
+    pub fn pending(&self, cursor: &Cursor) -> PendingChanges {
+        self.latest.since(cursor)
+    }
+
+    /// The next frame for a replica at `cursor`. Advances the cursor.
+    pub fn frame(&self, cursor: &mut Cursor, now: Instant) -> Gossip {
+        let mut frame = frame::next(&self.endpoints, (self.updates, self.counting()), cursor, now);
+        let since_start = now.saturating_duration_since(self.me.started_at);
+        frame.sent_ms = u64::try_from(since_start.as_millis()).ok();
+        frame
+    }
+
+    /// The sum of the replicas whose tallies count here.
+    fn counting(&self) -> u64 {
+        let others = self.others.keys().fold(0, |sum: u64, start| sum.wrapping_add(*start));
+        others.wrapping_add(self.me.origin.start)
+    }
+
+    /// Applies a frame that `from` sent on `stream`; later streams of a replica have higher numbers. After a garbled
+    /// frame the rest of the stream is ignored, until one begins with the whole state.
+    pub fn receive(
+        &mut self,
+        from: &PeerLife,
+        stream: u64,
+        frame: &[u8],
+        now: Instant,
+    ) -> Result<Vec<ScrapedLoad>, Garbled> {
+        let loads = self.apply(from, stream, frame, now);
+        if loads.is_err() {
+            self.ended(from, stream);
+        }
+        loads
+    }
+
+    fn apply(
+        &mut self,
+        from: &PeerLife,
+        stream: u64,
+        frame: &[u8],
+        now: Instant,
+    ) -> Result<Vec<ScrapedLoad>, Garbled> {
+        let mut frame = Gossip::decode(frame).map_err(|_| Garbled::Unreadable)?;
+        let (begins, complete) = (frame.begins, frame.complete);
+        let known = self.others.get(&from.start).or(self.joining.get(&from.start));
+        if known.is_some_and(|known| stream < known.stream) {
+            return Ok(Vec::new());
+        }
+        if begins {
+            if OTHERS_MAX <= self.joining.len() + self.others.len() {
+                return Err(Garbled::TooMany);
+            }
+            self.joining.insert(from.start, RemoteReplica::new(from.name.clone(), stream, now));
+        }
+        let counting = self.counting();
+        let sender = self.joining.get_mut(&from.start).or(self.others.get_mut(&from.start));
+        let Some(sender) = sender.filter(|sender| sender.stream == stream) else {
+            return Ok(Vec::new());
+        };
+        // Replicas of the previous release do not say when a frame was made.
+        let late = frame.sent_ms.map(|sent_ms| self.delays.late((from.start, sent_ms), now));
+        let made_at = now.checked_sub(late.unwrap_or_default()).unwrap_or(now);
+        let rows = std::mem::take(&mut frame.queue);
+        let tenants = std::mem::take(&mut frame.tenants);
+        // Unchanged ones as well: what a silent replica said was forgotten.
+        let tallies = QueueTallies::read(&frame);
+        if begins {
+            self.text.push((from.start, std::mem::take(&mut frame.text)));
+        }
+        self.queues.push(HeardQueue { from: from.start, begins, made_at, rows, tallies, tenants });
+        let loads = sender.apply(frame, &mut self.endpoints, counting, (made_at, now))?;
+        if complete && let Some(mut other) = self.joining.remove(&from.start) {
+            let before = self.others.remove(&from.start);
+            if let Some(before) = &before {
+                other.continue_outcomes(before, &self.endpoints, now);
+                before.leave(&mut self.endpoints);
+            }
+            other.join(before.as_ref(), &mut self.endpoints);
+            self.others.insert(from.start, other);
+        }
+        Ok(loads)
+    }
+
+    /// Records the end of a stream. Its replica is removed, unless it has begun a later one.
+    pub fn ended(&mut self, from: &PeerLife, stream: u64) {
+        self.joining.retain(|start, other| *start != from.start || other.stream != stream);
+        if self.others.get(&from.start).is_some_and(|other| other.stream == stream)
+            && !self.joining.contains_key(&from.start)
+            && let Some(other) = self.others.remove(&from.start)
+        {
+            other.leave(&mut self.endpoints);
+        }
+    }
+
+    /// What replicas have said of their queues since the last call.
+    pub(super) fn take_queues(&mut self) -> Vec<HeardQueue> {
+        std::mem::take(&mut self.queues)
+    }
+
+    /// What replicas have observed of prompts since the last call.
+    pub(super) fn take_text(&mut self) -> Vec<(u64, Vec<ModelText>)> {
+        std::mem::take(&mut self.text)
+    }
+
+    /// The number of other replicas whose requests under way are known.
+    pub(super) fn hears(&self) -> u32 {
+        u32::try_from(self.others.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Whether frames of the replica that began at `start` have come on a stream that is open.
+    pub(super) fn knows(&self, start: u64) -> bool {
+        self.others.contains_key(&start) || self.joining.contains_key(&start)
+    }
+
+    /// The starts of replicas whose streams are open, and that say nothing.
+    pub(super) fn silent(&self, now: Instant) -> impl Iterator<Item = u64> {
+        let silence = move |other: &RemoteReplica| now.saturating_duration_since(other.heard_at);
+        let others = self.others.iter();
+        others.filter(move |(_, other)| ALIVE_TIMEOUT <= silence(other)).map(|(start, _)| *start)
+    }
+
+    /// The other replicas that are alive.
+    fn alive(&self, now: Instant) -> impl Iterator<Item = &RemoteReplica> {
+        let silence = move |other: &RemoteReplica| now.saturating_duration_since(other.heard_at);
+        self.others.values().filter(move |other| silence(other) < ALIVE_TIMEOUT)
+    }
+
+    /// Whether no other replica is known.
+    pub fn is_alone(&self) -> bool {
+        self.others.is_empty() && self.joining.is_empty()
+    }
+
+    /// Removes replicas that have been silent for long and endpoints that no replica lists. Returns the status.
+    pub fn tidy(&mut self, now: Instant) -> GossipStatus {
+        let is_gone =
+            |other: &RemoteReplica| GONE_TIMEOUT < now.saturating_duration_since(other.heard_at);
+        self.joining.retain(|_, other| !is_gone(other));
+        self.delays.tidy(now);
+        for (_, other) in self.others.extract_if(.., |_, other| is_gone(other)) {
+            other.leave(&mut self.endpoints);
+        }
+        let elsewhere = self.listed_by(self.others.values().chain(self.joining.values()));
+        self.endpoints.remove_unlisted(&elsewhere);
+        let mut status = std::mem::take(&mut self.status);
+        let alive: Vec<_> = self.alive(now).collect();
+        let elsewhere = self.listed_by(alive.iter().copied());
+        status.replicas = alive.iter().map(|other| other.name.clone()).collect();
+        let owners = duty::owners(&self.me.origin.name, &self.endpoints, &alive, now);
+        let endpoints = self.endpoints.all().iter().zip(elsewhere).zip(owners);
+        let listed =
+            endpoints.filter(|((endpoint, elsewhere), _)| endpoint.listed.is_some() || *elsewhere);
+        status.update(listed.map(|((endpoint, _), owner)| (endpoint.key.address, owner)), now);
+        self.status = status;
+        self.status.clone()
+    }
+
+    /// By index, whether any of `others` lists the endpoint.
+    fn listed_by<'a>(&self, others: impl Iterator<Item = &'a RemoteReplica>) -> Vec<bool> {
+        let mut listed = vec![false; self.endpoints.all().len()];
+        for row in others.flat_map(RemoteReplica::rows) {
+            if let Some(listed) = listed.get_mut(row.index) {
+                *listed = true;
+            }
+        }
+        listed
+    }
+
+    /// The endpoints that this replica scrapes.
+    /// `interval` is that between two scrapes.
+    pub fn duty(&self, interval: Duration, now: Instant) -> ScrapeDuty {
+        let alive: Vec<_> = self.alive(now).collect();
+        duty::of((&self.me.origin.name, interval), &self.endpoints, &alive, now)
+    }
+}

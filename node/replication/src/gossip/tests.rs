@@ -1,0 +1,371 @@
+//! What holds between replicas that gossip, whatever faults they and their network had.
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use convoy_picking::{
+    config,
+    endpoints::{InFlight, ScrapeDuty},
+    scheduling::{PickContext, PickScratch, candidates},
+};
+use convoy_proto::hot::HeaderList;
+use convoy_raft::identity::ReplicaName;
+use convoy_serving::published::PublishedView;
+use convoy_system::{clock, intake::Intake};
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use prost::Message as _;
+use ractor::{Actor, ActorRef};
+use tokio::sync::{mpsc, watch};
+
+use self::world::{INTERVAL, World};
+use super::{
+    Cursor, GossipHandle, GossipIdentity, GossipMetrics, Mesh,
+    gossiper::{self, Gossiper},
+};
+use crate::links::{Gossip, PeerLife};
+
+mod world;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Runs `case` for a few seeds, or as many as `CONVOY_SEEDS` says, or for the one in `CONVOY_SEED`.
+fn for_seeds(case: impl Fn(u64)) {
+    let asked = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let count = asked("CONVOY_SEEDS").unwrap_or(6);
+    for seed in asked("CONVOY_SEED").map_or(0..count, |seed| seed..seed + 1) {
+        if let Err(cause) = catch_unwind(AssertUnwindSafe(|| case(seed))) {
+            eprintln!(
+                "seed {seed} failed; replay with: CONVOY_SEED={seed} cargo test -p convoy-replication --lib \
+                 gossip::tests"
+            );
+            resume_unwind(cause);
+        }
+    }
+}
+
+/// Starts a gossiper, which publishes in `duty` what this replica scrapes.
+async fn gossiper(
+    handle: &GossipHandle,
+    duty: &watch::Sender<Arc<ScrapeDuty>>,
+) -> ActorRef<gossiper::Msg> {
+    let arguments = gossiper::Arguments {
+        pace: convoy_picking::endpoints::ScrapePace::new(INTERVAL, SECOND),
+        handle: handle.clone(),
+        view: PublishedView::new(),
+        book: Intake::new(1),
+        duty: duty.clone(),
+        metrics: GossipMetrics::default(),
+    };
+    let (gossiper, _) = Actor::spawn(None, Gossiper, arguments).await.unwrap();
+    handle.rewire(&gossiper);
+    gossiper
+}
+
+/// A stream of frames from another replica, and its sender.
+fn another() -> (mpsc::Sender<Bytes>, PeerLife, BoxStream<'static, Bytes>) {
+    let (sender, receiver) = mpsc::channel(1);
+    let from = PeerLife { name: ReplicaName::new("other").unwrap(), start: 1 };
+    let frames = stream::unfold(receiver, async |mut frames| Some((frames.recv().await?, frames)));
+    (sender, from, frames.boxed())
+}
+
+#[tokio::test]
+async fn a_restarted_gossiper_has_other_replicas_begin_again() {
+    let (handle, duty) = (GossipHandle::default(), watch::Sender::new(Arc::new(ScrapeDuty::All)));
+    let first = gossiper(&handle, &duty).await;
+    let (sender, from, frames) = another();
+    let sending = async {
+        let _ = sender.send(Bytes::new()).await;
+        first.stop_and_wait(None, None).await.unwrap();
+        let second = gossiper(&handle, &duty).await;
+        let _ = sender.send(Bytes::new()).await;
+        second
+    };
+    // The stream has not ended, but its frames are no longer read.
+    let ((), second) = tokio::join!(handle.receive(from, frames), sending);
+    assert!(sender.is_closed());
+    second.stop_and_wait(None, None).await.unwrap();
+}
+
+#[tokio::test]
+async fn frames_of_a_restarted_gossiper_are_no_later_than_those_before() {
+    let started_at = clock::now().checked_sub(60 * SECOND).unwrap();
+    let origin = GossipHandle::default().origin().clone();
+    let handle = GossipHandle::new(GossipIdentity { origin, started_at });
+    let gossiper = gossiper(&handle, &watch::Sender::new(Arc::new(ScrapeDuty::All))).await;
+    let frame = handle.frames_for(another().1).next().await.unwrap();
+    let sent_ms = convoy_proto::replica::Gossip::decode(frame).unwrap().sent_ms;
+    assert!(Some(60_000) <= sent_ms, "{sent_ms:?} ms after a start a minute ago");
+    gossiper.stop_and_wait(None, None).await.unwrap();
+}
+
+#[test]
+fn a_queue_is_dated_by_when_its_frame_was_made() {
+    let start = |start| PeerLife { name: ReplicaName::new("epp").unwrap(), start };
+    let (from, started_at) = (start(1), clock::now());
+    let mesh = |origin| Mesh::new(GossipIdentity { origin, started_at });
+    let (sender, mut receiver, mut cursor) = (mesh(start(1)), mesh(start(2)), Cursor::default());
+    // The second frame waits for nine seconds on its way.
+    let heard = [(0, 0), (1, 10)].map(|(made, came)| {
+        let frame = sender.frame(&mut cursor, started_at + made * SECOND).encode_to_vec();
+        receiver.receive(&from, 1, &frame, started_at + came * SECOND).unwrap();
+        receiver.take_queues().pop().unwrap().made_at
+    });
+    assert_eq!(heard, [started_at, started_at + SECOND]);
+}
+
+#[tokio::test]
+async fn the_last_replica_scrapes_all_endpoints() {
+    let (handle, duty) = (GossipHandle::default(), watch::Sender::new(Arc::new(ScrapeDuty::All)));
+    let gossiper = gossiper(&handle, &duty).await;
+    let (sender, from, frames) = another();
+    let everything =
+        convoy_proto::replica::Gossip { begins: true, complete: true, ..Default::default() };
+    let sending = async {
+        let mut duties = duty.subscribe();
+        sender.send(everything.encode_to_vec().into()).await.unwrap();
+        // The pool is divided, though it is empty.
+        duties.wait_for(|duty| **duty != ScrapeDuty::All).await.unwrap();
+        drop(sender);
+        duties.wait_for(|duty| **duty == ScrapeDuty::All).await.unwrap();
+    };
+    tokio::join!(handle.receive(from, frames), sending);
+    gossiper.stop_and_wait(None, None).await.unwrap();
+}
+
+/// How often each endpoint was scraped since `from`, at least and at most.
+fn scrapes(world: &World, from: usize) -> (usize, usize) {
+    let mut counts = vec![0; world.truth().len()];
+    for (_, _, endpoint) in &world.scraped[from..] {
+        counts[*endpoint] += 1;
+    }
+    (*counts.iter().min().unwrap(), *counts.iter().max().unwrap())
+}
+
+#[test]
+fn each_endpoint_is_scraped_once_an_interval_and_every_replica_knows_its_load() {
+    for replicas in [1, 2, 3, 8] {
+        let mut world = World::new(replicas, 50, 1);
+        world.run(SECOND);
+        let before = world.scraped.len();
+        world.run(SECOND);
+        assert_eq!(scrapes(&world, before), (20, 20), "{replicas} replicas");
+        assert!(world.oldest().unwrap() <= 2 * INTERVAL, "{:?}", world.oldest());
+    }
+}
+
+#[test]
+fn no_load_is_older_than_three_intervals_after_a_replica_died_seen_or_unseen() {
+    for_seeds(|seed| {
+        let mut world = World::new(3, 50, seed);
+        world.run(SECOND);
+        if seed % 2 == 0 {
+            world.replicas[0].is_up = false;
+            world.disconnect(0);
+        } else {
+            world.replicas[0].is_frozen = true;
+        }
+        let mut oldest = Duration::ZERO;
+        for _ in 0..300 {
+            world.run(Duration::from_millis(5));
+            oldest = oldest.max(world.oldest().unwrap());
+        }
+        assert!(oldest <= 3 * INTERVAL, "{oldest:?}");
+        let before = world.scraped.len();
+        world.run(SECOND);
+        assert_eq!(scrapes(&world, before), (20, 20));
+    });
+}
+
+#[test]
+fn another_replica_scrapes_what_the_owner_cannot_reach() {
+    let mut world = World::new(3, 20, 5);
+    world.run(SECOND);
+    world.unreachable.extend((0..20).map(|endpoint| (1, endpoint)));
+    // No replica reaches this one, so each tries now and then.
+    world.unreachable.extend((0..3).map(|replica| (replica, 7)));
+    world.run(SECOND);
+    let before = world.scraped.len();
+    world.run(2 * SECOND);
+    for member in &world.replicas[1].view.members {
+        let age = world.now - member.sample.as_ref().unwrap().sampled_at;
+        assert_eq!(age <= 3 * INTERVAL, member.endpoint.slot != 7, "{age:?}");
+    }
+    let dead = world.scraped[before..].iter().filter(|(_, _, endpoint)| *endpoint == 7).count();
+    assert!((1..=6).contains(&dead), "{dead} attempts in two seconds");
+}
+
+#[test]
+fn an_endpoint_that_is_not_ready_elsewhere_is_listed_there_all_the_same() {
+    let mut world = World::new(2, 3, 1);
+    world.replicas[1].view.members[2].ready = false;
+    let left = world.replicas[0].view.members.pop().unwrap().endpoint.key.address;
+    world.run(SECOND);
+    let (now, mesh) = (world.now, &mut world.replicas[0].mesh);
+    let status = mesh.tidy(now);
+    assert!(status.listed_by_anybody(left, now));
+    assert_eq!(status.endpoints[&left].owner, None);
+    world.replicas[1].view.members.pop();
+    world.run(SECOND);
+    let (later, mesh) = (world.now, &mut world.replicas[0].mesh);
+    assert!(!mesh.tidy(later).listed_by_anybody(left, later));
+}
+
+/// Sends requests while nothing is scraped, and checks that every replica knows of all.
+fn check_projection(world: &mut World) {
+    world.is_scraping_paused = true;
+    for _ in 0..200 {
+        let (from, to) = (world.random.usize(..world.replicas.len()), world.random.usize(..10));
+        world.send(from, to);
+        if world.random.bool() {
+            world.end_one();
+        }
+        if world.random.u32(..10) == 0 {
+            world.run(Duration::from_millis(5));
+        }
+    }
+    // Rounds are 5 ms apart, and frames take 8 ms at most.
+    world.run(Duration::from_millis(20));
+    let truth = world.truth();
+    for known in world.projected() {
+        assert_eq!(known, truth);
+    }
+    world.is_scraping_paused = false;
+}
+
+#[test]
+fn requests_of_any_replica_count_everywhere_before_the_next_sample() {
+    for_seeds(|seed| {
+        let mut world = World::new(4, 10, seed);
+        world.run(SECOND);
+        check_projection(&mut world);
+    });
+}
+
+#[test]
+fn when_faults_end_every_replica_knows_every_load_again_and_counts_alike() {
+    for_seeds(|seed| {
+        let mut world = World::new(5, 30, seed);
+        for _ in 0..40 {
+            let (a, b) = (world.random.usize(..5), world.random.usize(..5));
+            match world.random.u32(..8) {
+                0 => world.restart(a),
+                1 => world.disconnect(a),
+                2 => world.replicas[a].is_frozen = true,
+                3 => world.replicas[a].is_frozen = false,
+                4 | 5 => drop(world.cut.insert((a, b))),
+                _ => drop(world.cut.pop_first()),
+            }
+            for _ in 0..10 {
+                let to = world.random.usize(..30);
+                if !world.replicas[a].is_frozen {
+                    world.send(a, to);
+                }
+                world.end_one();
+            }
+            let time = Duration::from_millis(world.random.u64(..300));
+            world.run(time);
+        }
+        world.cut.clear();
+        for replica in &mut world.replicas {
+            replica.is_frozen = false;
+        }
+        // Two intervals: loads are known again. One more, and a frame: all samples were taken by
+        // replicas that know each other.
+        world.run(2 * INTERVAL);
+        assert!(world.oldest().unwrap() <= 3 * INTERVAL, "{:?}", world.oldest());
+        world.run(2 * INTERVAL);
+        check_projection(&mut world);
+        world.run(SECOND);
+        let before = world.scraped.len();
+        world.run(SECOND);
+        assert_eq!(scrapes(&world, before), (20, 20));
+    });
+}
+
+/// Cuts all replicas off from each other, for so long that connections break and are opened again.
+fn partition(world: &mut World, time: Duration) {
+    let all = 0..world.replicas.len();
+    world.cut.extend(all.clone().flat_map(|a| all.clone().map(move |b| (a, b))));
+    let broken_after = 6 * SECOND;
+    for second in 0..time.as_secs() {
+        if second == broken_after.as_secs() {
+            all.clone().for_each(|replica| world.disconnect(replica));
+        }
+        for _ in 0..20 {
+            let (from, to) = (world.random.usize(all.clone()), world.random.usize(..30));
+            world.send(from, to);
+            world.end_one();
+            world.run(SECOND / 20);
+            // Each side scrapes all endpoints.
+            assert!(world.oldest().unwrap() <= 3 * INTERVAL, "{:?}", world.oldest());
+        }
+    }
+    world.cut.clear();
+}
+
+#[test]
+fn replicas_that_were_apart_for_ten_seconds_know_all_loads_alike_after_two_rounds() {
+    for_seeds(|seed| {
+        let mut world = World::new(3, 30, seed);
+        world.run(SECOND);
+        partition(&mut world, 10 * SECOND);
+        world.run(2 * INTERVAL);
+        assert!(world.oldest().unwrap() <= 2 * INTERVAL, "{:?}", world.oldest());
+        let before = world.scraped.len();
+        world.run(SECOND);
+        assert_eq!(scrapes(&world, before), (20, 20));
+        check_projection(&mut world);
+    });
+}
+
+/// Five replicas send 200 requests within 100 ms to 16 idle endpoints. Returns how many times its share the busiest
+/// gets. Unless they `gossip`, a request counts only once an endpoint's page shows it.
+fn herd(seed: u64, gossip: bool) -> f64 {
+    let (replicas, endpoints, requests) = (5, 16, 200);
+    let mut world = World::new(replicas, endpoints, seed);
+    world.run(SECOND);
+    let checked = config::load(
+        &config::ConfigSource::BuiltIn,
+        &config::Overrides::default(),
+        &convoy_plugins::PLUGINS,
+    )
+    .unwrap();
+    let (mut among, mut scratch) = (Vec::new(), PickScratch::default());
+    for number in 0..requests {
+        let from = number % replicas;
+        let view = &world.replicas[from].view;
+        candidates(view, None, &mut among);
+        let headers = HeaderList::default();
+        let context = PickContext::new(view, (world.now, 2 * SECOND), &headers);
+        let picked = checked.scheduler.pick(&context, &among, &mut world.random, &mut scratch);
+        let to = picked.unwrap().first().0 as usize;
+        if gossip {
+            world.send(from, to);
+        } else {
+            world.requests.push((from, to, InFlight::default()));
+        }
+        if number % 10 == 9 {
+            world.run(Duration::from_millis(5));
+        }
+    }
+    let busiest = world.truth().into_iter().flatten().max().unwrap();
+    f64::from(busiest) * 16.0 / 200.0
+}
+
+#[test]
+fn a_burst_over_several_replicas_falls_evenly_on_idle_endpoints() {
+    for_seeds(|seed| {
+        let share = herd(seed, true);
+        assert!(share <= 1.25, "the busiest gets {share} times its share");
+    });
+    let without = (0..10).map(|seed| herd(seed, false)).fold(0.0, f64::max);
+    assert!(1.25 < without, "without gossip it gets {without} times its share at most");
+}

@@ -1,0 +1,263 @@
+//! The links by address. Callers hold a link's handle, which stays valid while its connection breaks and comes back.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use arc_swap::{ArcSwap, Guard};
+use convoy_raft::{
+    peers::{ADDRESSES_MAX, Address},
+    transport::{Destination, LinkError},
+};
+use convoy_system::intake::Intake;
+use tokio::sync::{Notify, watch};
+
+use super::{LinkView, client::LinkClient, greeting::GreetedPeer, hints::HintQueue, shown};
+
+/// Links at a time. A cluster knows at most two addresses per replica.
+const LINKS_MAX: usize = 2 * ADDRESSES_MAX + 16;
+
+/// The handles of all links.
+pub(super) struct LinkTable {
+    /// The start of this replica, which receives no hints from itself.
+    start: u64,
+    all: Mutex<BTreeMap<Address, Arc<LinkHandle>>>,
+    /// The links that carry hints: one for each other replica that is connected.
+    hinted: ArcSwap<Vec<Arc<LinkHandle>>>,
+    requests: Intake<LinkRequest>,
+}
+
+/// Asks the parent of the links for those that the table has and that do not run yet.
+#[derive(Debug)]
+pub(super) struct LinkRequest;
+
+/// One request covers all links that are missing when it is handled, so a second one is enough.
+const REQUESTS_WAITING_MAX: usize = 2;
+
+/// The link to one address, as callers use it.
+pub(super) struct LinkHandle {
+    pub(super) address: Address,
+    pub(super) hints: Arc<HintQueue>,
+    phase: watch::Sender<LinkPhase>,
+    used_at: Mutex<Instant>,
+    /// Notified when the peer may have come back.
+    retry: Notify,
+}
+
+/// The state of a link.
+#[derive(Clone)]
+pub(super) enum LinkPhase {
+    /// The first attempt to connect has not ended.
+    Connecting,
+    Up(Box<(GreetedPeer, LinkClient)>),
+    Down(LinkError),
+}
+
+impl LinkTable {
+    pub(super) fn new(start: u64) -> Self {
+        Self {
+            start,
+            all: Mutex::default(),
+            hinted: ArcSwap::default(),
+            requests: Intake::new(REQUESTS_WAITING_MAX),
+        }
+    }
+
+    pub(super) fn requests(&self) -> Intake<LinkRequest> {
+        self.requests.clone()
+    }
+
+    /// The link to `address`, which is added if there is none.
+    pub(super) fn get(
+        &self,
+        now: Instant,
+        address: &Address,
+    ) -> Result<Arc<LinkHandle>, LinkError> {
+        let mut all = self.lock();
+        if let Some(handle) = all.get(address) {
+            handle.use_at(now);
+            return Ok(Arc::clone(handle));
+        }
+        if LINKS_MAX <= all.len() {
+            let why = format!("{LINKS_MAX} other addresses are in use");
+            return Err(LinkError::Unreachable { to: address.to_string(), why });
+        }
+        let handle = Arc::new(LinkHandle::new(now, address.clone()));
+        all.insert(address.clone(), Arc::clone(&handle));
+        drop(all);
+        // May be refused: the parent of the links also checks the table when it starts.
+        let _ = self.requests.offer(LinkRequest);
+        Ok(handle)
+    }
+
+    /// The links that were used within `idle`. Removes the others.
+    pub(super) fn in_use(
+        &self,
+        now: Instant,
+        idle: Duration,
+    ) -> BTreeMap<Address, Arc<LinkHandle>> {
+        let mut all = self.lock();
+        all.retain(|_, handle| {
+            let in_use = now.saturating_duration_since(handle.used_at()) < idle;
+            if !in_use {
+                handle.close();
+            }
+            in_use
+        });
+        all.clone()
+    }
+
+    /// Has the link to `peer`, which has just connected to this replica, retry at once.
+    pub(super) fn retry(&self, peer: &GreetedPeer) {
+        if let Some(handle) = peer.advertised.as_ref().and_then(|at| self.lock().get(at).cloned()) {
+            handle.retry.notify_one();
+        }
+    }
+
+    /// Chooses the links that carry hints: a replica may be connected at two addresses, and receives each hint once.
+    pub(super) fn select_hinted(&self) {
+        let mut chosen = BTreeSet::from([self.start]);
+        let all = self.lock();
+        let is_first = |handle: &&Arc<LinkHandle>| match &*handle.phase.borrow() {
+            LinkPhase::Up(up) => chosen.insert(up.0.start),
+            LinkPhase::Connecting | LinkPhase::Down(_) => false,
+        };
+        let hinted = all.values().filter(is_first).cloned().collect();
+        self.hinted.store(Arc::new(hinted));
+    }
+
+    pub(super) fn hinted(&self) -> Guard<Arc<Vec<Arc<LinkHandle>>>> {
+        self.hinted.load()
+    }
+
+    pub(super) fn view(&self) -> Vec<LinkView> {
+        let view = |handle: &Arc<LinkHandle>| {
+            let name = match &*handle.phase.borrow() {
+                LinkPhase::Up(up) => Some(up.0.name.clone()),
+                LinkPhase::Connecting | LinkPhase::Down(_) => None,
+            };
+            LinkView { address: handle.address.clone(), name }
+        };
+        self.lock().values().map(view).collect()
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Address, Arc<LinkHandle>>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LinkHandle {
+    fn new(now: Instant, address: Address) -> Self {
+        Self {
+            address,
+            hints: Arc::default(),
+            phase: watch::Sender::new(LinkPhase::Connecting),
+            used_at: Mutex::new(now),
+            retry: Notify::new(),
+        }
+    }
+
+    /// A client for calls to `to`. Fails if another replica answers at the address. Waits for the first attempt to
+    /// connect; once a link is known to be down, it fails at once.
+    pub(super) async fn client(&self, to: &Destination) -> Result<LinkClient, LinkError> {
+        let mut phase = self.phase.subscribe();
+        let attempted = phase.wait_for(|phase| !matches!(phase, LinkPhase::Connecting)).await;
+        match &*attempted.map_err(|_| LinkError::Closed)? {
+            LinkPhase::Up(up) => {
+                let (peer, client) = &**up;
+                if to.name.as_ref().is_some_and(|name| *name != peer.name) {
+                    let why = format!("the replica there is {}", peer.name);
+                    return Err(LinkError::Unreachable { to: shown(to), why });
+                }
+                Ok(client.clone())
+            }
+            LinkPhase::Down(why) => Err(why.clone()),
+            LinkPhase::Connecting => Err(LinkError::Closed),
+        }
+    }
+
+    /// Sets the phase and returns the previous one.
+    pub(super) fn set(&self, phase: LinkPhase) -> LinkPhase {
+        self.phase.send_replace(phase)
+    }
+
+    /// Fails the calls that wait for the first attempt to connect.
+    fn close(&self) {
+        self.phase.send_if_modified(|phase| {
+            let is_awaited = matches!(phase, LinkPhase::Connecting);
+            if is_awaited {
+                *phase = LinkPhase::Down(LinkError::Closed);
+            }
+            is_awaited
+        });
+    }
+
+    /// Returns when it is worth connecting again at once.
+    pub(super) async fn retry_requested(&self) {
+        self.retry.notified().await;
+    }
+
+    fn use_at(&self, now: Instant) {
+        *self.used_at.lock().unwrap_or_else(PoisonError::into_inner) = now;
+    }
+
+    fn used_at(&self) -> Instant {
+        *self.used_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for LinkHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LinkHandle").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use convoy_system::clock;
+
+    fn address(port: u16) -> Address {
+        format!("127.0.0.1:{port}").parse().unwrap()
+    }
+
+    #[test]
+    fn unused_links_are_removed() {
+        let (table, start) = (LinkTable::new(1), clock::now());
+        let minute = Duration::from_mins(1);
+        for port in 1..=3 {
+            table.get(start, &address(port)).unwrap();
+        }
+        table.get(start + minute, &address(2)).unwrap();
+        let left = table.in_use(start + minute, minute);
+        assert_eq!(left.into_keys().collect::<Vec<_>>(), [address(2)]);
+    }
+
+    #[tokio::test]
+    async fn a_call_that_waits_for_a_removed_link_fails() {
+        let (table, start) = (LinkTable::new(1), clock::now());
+        let handle = table.get(start, &address(1)).unwrap();
+        assert!(table.in_use(start, Duration::ZERO).is_empty());
+        let asked = handle.client(&Destination { address: address(1), name: None }).await;
+        assert!(matches!(asked.err(), Some(LinkError::Closed)));
+    }
+
+    #[test]
+    fn the_number_of_addresses_is_bounded() {
+        let (table, start) = (LinkTable::new(1), clock::now());
+        let taken = (1..10_000).filter(|&port| table.get(start, &address(port)).is_ok());
+        assert_eq!(taken.count(), LINKS_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_call_over_a_link_that_is_down_fails_at_once() {
+        let handle = LinkHandle::new(clock::now(), address(1));
+        let why = LinkError::Unreachable { to: "x".into(), why: "y".into() };
+        handle.set(LinkPhase::Down(why));
+        let asked = handle.client(&Destination { address: address(1), name: None }).await;
+        assert_eq!(asked.err().unwrap().to_string(), "cannot reach x: y");
+    }
+}

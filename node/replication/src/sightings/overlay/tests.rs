@@ -1,0 +1,359 @@
+//! Sightings on their way into the index, with the overlay running.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use convoy_formats::{Api, Scanner};
+use convoy_picking::endpoints::{
+    EndpointKey, ListedEndpoint, Load, PoolEndpoint, PoolEvent, PoolRecords, Sample, ScrapedLoad,
+    View,
+};
+use convoy_serving::{
+    fixture::{endpoint, parameters, settings, view},
+    metrics::PickMetrics,
+    prefix::{Prefixes, PromptQuery, PromptScratch, SightingLimits},
+    published::PublishedView,
+};
+use convoy_supervision::{Supervisor, rewire};
+use prometheus_client::{encoding::text::encode, registry::Registry};
+
+use super::{state::State, *};
+use crate::cluster;
+
+mod random;
+
+mod withdrawals;
+
+/// A prompt of so many blocks, each its letter over and over.
+fn prompt(letters: &str) -> String {
+    letters.chars().map(|letter| letter.to_string().repeat(256)).collect()
+}
+
+struct Fixture {
+    view: PublishedView,
+    prefixes: Prefixes,
+    arguments: Arguments,
+    registry: Registry,
+}
+
+impl Fixture {
+    fn new(endpoints: &[&Arc<PoolEndpoint>]) -> Self {
+        let (mut registry, published) = (Registry::default(), PublishedView::new());
+        published.store(view(endpoints), true);
+        let picks = PickMetrics::register(&mut registry);
+        let bounds = SightingLimits {
+            memberships_max: 1_000_000,
+            sightings_waiting_max: 100,
+            sightings_bytes_max: 64 << 20,
+        };
+        let params = parameters(0).hash;
+        let (log, told) = (cluster::ReplicatedLog::default(), (&mut registry, picks));
+        let arguments = Arguments::new(params, (settings(), bounds), published.clone(), log, told);
+        Self { view: published, prefixes: arguments.prefixes(), arguments, registry }
+    }
+
+    async fn start(&self) -> ActorRef<Msg> {
+        let (overlay, _) = Actor::spawn(None, OverlayKeeper, self.arguments.clone()).await.unwrap();
+        rewire(&self.prefixes.intake, overlay.clone());
+        overlay
+    }
+
+    /// Looks a prompt up; what is matched stands by position in the view.
+    fn look_up(&self, text: &str) -> PromptScratch {
+        let body = serde_json::json!({"model": "m", "prompt": text}).to_string();
+        let chunks = [Bytes::from(body)];
+        let mut scanner = Scanner::new(Api::Completions);
+        scanner.feed(&chunks[0]);
+        let request = scanner.finish(&chunks).unwrap();
+        let query =
+            PromptQuery { request: Some(&request), model: "m", chunks: &chunks, sessions: &[] };
+        let mut scratch = PromptScratch::default();
+        self.prefixes.look_up(&query, &self.view.load(), clock::now(), &mut scratch);
+        scratch
+    }
+
+    fn matched(&self, text: &str) -> Vec<u32> {
+        self.look_up(text).matched().unwrap().matched.to_vec()
+    }
+
+    fn send(&self, text: &str, endpoint: &Arc<PoolEndpoint>) -> Option<Sighting> {
+        self.prefixes.sighted(endpoint, clock::now(), &self.look_up(text))
+    }
+
+    /// What the page tells of the metric with this name and these labels.
+    fn metric(&self, line: &str) -> Option<u64> {
+        let mut page = String::new();
+        encode(&mut page, &self.registry).unwrap();
+        let value = page.lines().find_map(|found| found.strip_prefix(line)?.strip_prefix(' '));
+        value.map(|value| value.parse().unwrap())
+    }
+
+    fn latest_are_taken_in(&self) -> bool {
+        let mut recent = Vec::new();
+        let mut any = |text: &str| {
+            let query = self.look_up(text);
+            let view = self.view.load();
+            let chains = query.chains();
+            self.prefixes.latest.matches(chains, &view, clock::now(), &mut recent);
+            !recent.is_empty()
+        };
+        !any(&prompt("a")) && !any(&prompt("b"))
+    }
+}
+
+/// Lets other tasks run, and time pass, until it holds.
+async fn eventually(holds: impl Fn() -> bool) {
+    for _ in 0..10_000 {
+        if holds() {
+            return;
+        }
+        tokio::task::yield_now().await;
+        tokio::time::advance(Duration::from_millis(1)).await;
+    }
+    panic!("it never holds");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sighting_counts_at_once_and_goes_on_counting_from_the_index() {
+    let (a, b) = (endpoint("a", 0), endpoint("b", 1));
+    let fixture = Fixture::new(&[&a, &b]);
+    fixture.start().await;
+    fixture.send(&prompt("abc"), &b);
+    assert!(!fixture.latest_are_taken_in());
+    assert_eq!(fixture.matched(&prompt("abcd")), [0, 3]);
+    eventually(|| {
+        // Whatever the overlay has done so far.
+        assert_eq!(fixture.matched(&prompt("abcd")), [0, 3]);
+        fixture.latest_are_taken_in()
+    })
+    .await;
+    assert_eq!(fixture.matched(&prompt("abcd")), [0, 3]);
+}
+
+#[tokio::test]
+async fn new_blocks_of_a_sighting_are_counted_once() {
+    let one = endpoint("a", 0);
+    let fixture = Fixture::new(&[&one]);
+    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    for (text, new) in [("abcd", 4), ("abcd", 0), ("abcdef", 2)] {
+        let sighting = fixture.send(&prompt(text), &one).unwrap();
+        assert_eq!(state.sighted(&sighting).await, new, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn chains_unused_for_ten_minutes_are_forgotten() {
+    let one = endpoint("a", 0);
+    let fixture = Fixture::new(&[&one]);
+    let started_at = clock::now();
+    let mut state = State::new(fixture.arguments.clone(), started_at);
+    for text in ["ab", "cdef"] {
+        state.sighted(&fixture.send(&prompt(text), &one).unwrap()).await;
+    }
+    let mut left = |seconds| {
+        state.check(started_at + Duration::from_secs(seconds));
+        state.ledger.reader().statistics().memberships
+    };
+    assert_eq!([590, 620].map(&mut left), [6, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_that_the_overlay_has_not_met_is_met_at_its_first_sighting() {
+    let (a, b) = (endpoint("a", 0), endpoint("b", 1));
+    let fixture = Fixture::new(&[&a]);
+    fixture.start().await;
+    fixture.view.store(view(&[&a, &b]), true);
+    fixture.send(&prompt("ab"), &b);
+    eventually(|| fixture.latest_are_taken_in()).await;
+    assert_eq!(fixture.matched(&prompt("ab")), [0, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sighting_at_an_endpoint_that_left_meanwhile_is_dropped_and_counted() {
+    let (a, b) = (endpoint("a", 0), endpoint("b", 1));
+    let fixture = Fixture::new(&[&a, &b]);
+    fixture.start().await;
+    fixture.send(&prompt("a"), &b);
+    fixture.view.store(view(&[&a]), true);
+    fixture.send(&prompt("a"), &a);
+    let dropped = "convoy_sightings_dropped_total{reason=\"endpoint_left\"}";
+    // It is applied while the index has not heard that the endpoint left, or dropped after.
+    eventually(|| fixture.latest_are_taken_in()).await;
+    eventually(|| fixture.metric("convoy_overlay_memberships") == Some(1)).await;
+    fixture.send(&prompt("a"), &b);
+    eventually(|| fixture.metric(dropped) == Some(1)).await;
+    assert_eq!(fixture.matched(&prompt("a")), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overlay_started_again_has_an_empty_index_and_picks_never_stop() {
+    let (a, b) = (endpoint("a", 0), endpoint("b", 1));
+    let fixture = Fixture::new(&[&a, &b]);
+    let children = fixture.arguments.clone().children(Policy::ESSENTIAL);
+    let metrics = convoy_supervision::ActorMetrics::default();
+    let arguments = convoy_supervision::Arguments { children, metrics };
+    let (parent, _) = Actor::spawn(None, Supervisor, arguments).await.unwrap();
+    fixture.send(&prompt("ab"), &a);
+    eventually(|| fixture.latest_are_taken_in()).await;
+
+    let reply = ractor::call!(parent, convoy_supervision::Msg::Running).unwrap();
+    let [_, ("overlay", overlay)] = &reply[..] else { panic!("{reply:?}") };
+    overlay.kill_and_wait(None).await.unwrap();
+    assert_eq!(fixture.matched(&prompt("ab")), [2, 0], "the last index is read meanwhile");
+    fixture.send(&prompt("b"), &b);
+    assert_eq!(fixture.matched(&prompt("b")), [0, 1], "by the overlay");
+    let stopped = "convoy_sightings_dropped_total{reason=\"stopped\"}";
+    assert_eq!(fixture.metric(stopped), Some(1));
+
+    eventually(|| fixture.matched(&prompt("ab")) == [0, 0]).await;
+    fixture.send(&prompt("ab"), &b);
+    eventually(|| fixture.metric("convoy_overlay_memberships") == Some(2)).await;
+    assert_eq!(fixture.matched(&prompt("ab")), [0, 2]);
+}
+
+#[test]
+fn the_last_publication_keeps_its_slots_after_its_overlay_has_ended() {
+    let a = endpoint("a", 0);
+    let fixture = Fixture::new(&[&a]);
+    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    state.check(clock::now());
+    drop(state);
+    fixture.view.store(view(&[]), true);
+    // The test's own, and that of the publication.
+    assert_eq!(Arc::strong_count(&a), 2);
+    let mut next = State::new(fixture.arguments.clone(), clock::now());
+    next.check(clock::now());
+    next.publish();
+    assert_eq!(Arc::strong_count(&a), 1);
+}
+
+#[test]
+fn a_slot_of_the_index_is_kept_from_others_while_a_pick_may_ask_about_it() {
+    let fixture = Fixture::new(&[]);
+    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    let mut slots = |name: &str| {
+        fixture.view.store(view(&[&endpoint(name, 0)]), true);
+        state.check(clock::now());
+        fixture.view.store(view(&[]), true);
+        state.check(clock::now());
+        state.check(clock::now());
+        state.ledger.reader().slots()
+    };
+    assert_eq!(slots("first"), 1);
+    assert_eq!(slots("second"), 1);
+    let pick = fixture.prefixes.published.load();
+    assert_eq!(slots("third"), 1, "free before that pick began");
+    assert_eq!(slots("fourth"), 2, "the pick may name the third's");
+    drop(pick);
+    assert_eq!(slots("fifth"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn others_on_the_thread_have_their_turn_while_long_chains_are_applied() {
+    const SIGHTINGS: u32 = 6;
+    const BLOCKS: u32 = 30_000;
+    let a = endpoint("a", 0);
+    let fixture = Fixture::new(&[&a]);
+    fixture.start().await;
+    for number in 0..SIGHTINGS {
+        let first = format!("{number:0256}");
+        fixture.send(&(first + &"x".repeat(256 * (BLOCKS as usize - 1))), &a).unwrap();
+    }
+    let applied = || fixture.metric("convoy_overlay_commands_applied_total").unwrap();
+    let (mut turns, mut most) = (0, 0);
+    let (before, commands) = (applied(), u64::from(SIGHTINGS * BLOCKS.div_ceil(4096)));
+    let mut seen = before;
+    while seen < before + commands {
+        tokio::task::yield_now().await;
+        let done = applied();
+        (turns, most, seen) = (turns + 1, most.max(done - seen), done);
+        assert!(turns < 100_000, "{seen} commands applied");
+    }
+    assert!(most <= 2, "{most} commands without a pause");
+}
+
+fn listed(ready: bool, incarnation: Option<&str>) -> PoolEvent {
+    let address = ([10, 0, 0, 1], 8000).into();
+    let key = EndpointKey { namespace: "default".into(), name: "a".into(), address };
+    PoolEvent::Upserted(ListedEndpoint {
+        key,
+        metrics_host: "10.0.0.1:8000".into(),
+        labels: BTreeMap::new(),
+        ready,
+        incarnation: incarnation.map(str::to_owned),
+    })
+}
+
+/// The records of the endpoint book and the overlay over one view, as a replica has them.
+struct Pair {
+    fixture: Fixture,
+    records: PoolRecords,
+}
+
+impl Pair {
+    async fn start() -> Self {
+        let fixture = Fixture::new(&[]);
+        fixture.start().await;
+        Self { fixture, records: PoolRecords::from_view(&View::default(), Arc::default()) }
+    }
+
+    /// Lists the one endpoint, and returns it.
+    fn list(&mut self, ready: bool, incarnation: Option<&str>) -> Arc<PoolEndpoint> {
+        self.records.apply(listed(ready, incarnation));
+        self.publish()
+    }
+
+    /// Records a page of `endpoint`, and returns what that is afterwards.
+    fn heard(&mut self, endpoint: &Arc<PoolEndpoint>, process_start_s: f64) -> Arc<PoolEndpoint> {
+        let load = Load { process_start_s: Some(process_start_s), ..Load::default() };
+        let endpoint = Arc::clone(endpoint);
+        self.records.update_load(ScrapedLoad { endpoint, sample: Sample::new(load, clock::now()) });
+        self.publish()
+    }
+
+    fn publish(&self) -> Arc<PoolEndpoint> {
+        self.fixture.view.store(self.records.view(), true);
+        Arc::clone(&self.fixture.view.load().members[0].endpoint)
+    }
+
+    async fn holds(&self, memberships: u64) {
+        let size = "convoy_overlay_memberships";
+        eventually(|| self.fixture.metric(size) == Some(memberships)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_engine_that_its_page_shows_restarted_holds_nothing_and_a_flap_keeps_all() {
+    let mut pair = Pair::start().await;
+    let first = pair.list(true, None);
+    let first = pair.heard(&first, 1000.0);
+    pair.fixture.send(&prompt("ab"), &first);
+    pair.holds(2).await;
+
+    pair.list(false, None);
+    tokio::time::advance(2 * CHECK_INTERVAL).await;
+    pair.list(true, None);
+    pair.holds(2).await;
+    assert_eq!(pair.fixture.matched(&prompt("ab")), [2], "after a flap");
+
+    let second = pair.heard(&first, 2000.0);
+    // At once, whether the overlay has looked or not.
+    assert_eq!(pair.fixture.matched(&prompt("ab")), [0]);
+    // A sighting of the incarnation before, which arrives late.
+    pair.fixture.send(&prompt("ab"), &first);
+    assert_eq!(pair.fixture.matched(&prompt("ab")), [0]);
+    pair.holds(0).await;
+    pair.fixture.send(&prompt("a"), &second);
+    pair.holds(1).await;
+    assert_eq!(pair.fixture.matched(&prompt("ab")), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incarnation_reported_by_discovery_starts_empty() {
+    let mut pair = Pair::start().await;
+    let first = pair.list(true, Some("one"));
+    pair.fixture.send(&prompt("ab"), &first);
+    pair.holds(2).await;
+    pair.list(true, Some("two"));
+    assert_eq!(pair.fixture.matched(&prompt("ab")), [0]);
+    pair.holds(0).await;
+}

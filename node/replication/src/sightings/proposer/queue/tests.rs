@@ -1,0 +1,343 @@
+//! What is proposed of a sighting, and that only the bounds drop any.
+
+use std::sync::Arc;
+
+use convoy_prefix_index::Outcome;
+use convoy_raft::{
+    batch::{Batch, EndpointChange},
+    machine::{IndexedEndpoints, ItemOutcome, LogPosition, Machine},
+};
+use convoy_serving::{
+    fixture::{blocks, endpoint, parameters},
+    prefix::{Allowance, Chains, IndexSlot, IndexSource},
+};
+use convoy_system::clock;
+
+use super::*;
+
+/// A log with one endpoint for each slot, and a queue before it.
+struct Fixture {
+    machine: Machine,
+    endpoints: Vec<Arc<convoy_picking::endpoints::PoolEndpoint>>,
+    queue: Queue,
+    now: Instant,
+    index: u64,
+    is_led: bool,
+}
+
+impl Fixture {
+    fn new(endpoints: u32) -> Self {
+        Self::with_capacity(endpoints, 50)
+    }
+
+    fn with_capacity(endpoints: u32, capacity_blocks: u32) -> Self {
+        let endpoints = (0..endpoints).map(|slot| endpoint("pod", slot)).collect::<Vec<_>>();
+        let queue = Queue::new(Origin { replica: 1, start: 1 });
+        let now = clock::now();
+        let mut fixture =
+            Self { machine: machine(), endpoints, queue, now, index: 0, is_led: true };
+        let joined = fixture.endpoints.iter().map(|endpoint| {
+            let endpoint = Endpoint::new(endpoint.key.address, Incarnation(1));
+            Item::Endpoint(EndpointChange::Joined { endpoint, replaces: None, capacity_blocks })
+        });
+        let joined = joined.collect();
+        fixture.apply(joined);
+        fixture
+    }
+
+    fn apply(&mut self, items: Vec<Item>) -> Vec<ItemOutcome> {
+        self.index += 1;
+        let position = LogPosition { term: 1, leader: 1, index: self.index };
+        let batch = Batch { stamp: Stamp(self.index * 1000), items };
+        self.machine.apply(position, &batch).unwrap().outcomes
+    }
+
+    /// The log as picks and the proposer read it.
+    fn log(&self) -> ReplicatedIndex {
+        let endpoints: IndexedEndpoints = self
+            .machine
+            .endpoints()
+            .map(|(endpoint, place)| (endpoint.address(), (endpoint.incarnation(), place)))
+            .collect();
+        let place = |endpoint: &Arc<convoy_picking::endpoints::PoolEndpoint>| {
+            let &(_, place) = endpoints.get(&endpoint.key.address)?;
+            Some(IndexSlot { slot: place.slot, endpoint: Arc::clone(endpoint) })
+        };
+        let places = self.endpoints.iter().map(place).collect();
+        let source = IndexSource { reader: self.machine.reader(), places, reservation: None };
+        ReplicatedIndex { source, endpoints: Arc::new(endpoints), naming: 0 }
+    }
+
+    fn sight(&mut self, of: usize, names: &[u64]) {
+        self.sight_all(of, &[names.to_vec()]);
+    }
+
+    fn sight_all(&mut self, of: usize, prompts: &[Vec<u64>]) {
+        let mut chains = Chains::default();
+        for names in prompts {
+            chains.push(&blocks(names.iter().copied()));
+        }
+        let allowance = Arc::new(Allowance::new(usize::MAX));
+        let endpoint = &self.endpoints[of];
+        let sighting = Sighting::new(endpoint, &chains, self.now, &allowance).unwrap();
+        assert_eq!(self.queue.add(sighting), 0);
+    }
+
+    fn next(&mut self) -> (ProposedSequences, Vec<Item>) {
+        let log = self.log();
+        let time = self.machine.time();
+        let known = LogView { log: &log, time, is_led: self.is_led };
+        self.queue.next(known, self.now)
+    }
+
+    /// Proposes the waiting sightings and applies them to the log. Returns the proposed items in short form.
+    fn say(&mut self) -> Vec<String> {
+        let (_, items) = self.next();
+        let in_flight = items.iter().map(in_short).collect();
+        self.write(items);
+        in_flight
+    }
+
+    /// Applies a proposal to the log, and returns its outcomes to the queue.
+    fn write(&mut self, items: Vec<Item>) {
+        let mut own = OwnOutcomes::new(self.queue.origin());
+        for outcome in self.apply(items) {
+            let ItemOutcome::Sighted { sequence, outcome, .. } = outcome else { panic!() };
+            own.add(sequence, &outcome);
+        }
+        drop(self.queue.returned(&own));
+    }
+
+    fn held(&self, of: usize, names: &[u64]) -> u32 {
+        let log = self.log();
+        let mut depths = vec![0; log.source.reader.slots()];
+        log.source.reader.depths(&blocks(names.iter().copied()), &mut depths);
+        depths[log.source.slot(u32::try_from(of).unwrap()).unwrap().0 as usize]
+    }
+}
+
+fn machine() -> Machine {
+    use convoy_raft::{
+        batch::{Formed, SEMANTICS_FIRST},
+        identity::{ClusterId, DiskId, Generation, ReplicaName},
+        machine::Founder,
+    };
+    let formed = Formed {
+        cluster: ClusterId(1),
+        pool: "pool".into(),
+        declared_size: std::num::NonZeroU16::MIN,
+        generation: Generation { number: 1, random: 1 },
+        hash: parameters(0).hash,
+        memberships_max: 1_000_000,
+        semantics: SEMANTICS_FIRST,
+    };
+    let founder = Founder {
+        id: 1,
+        name: ReplicaName::new("epp").unwrap(),
+        disk: DiskId(1),
+        position: LogPosition { term: 0, leader: 1, index: 0 },
+    };
+    Machine::formed(&formed, founder).unwrap()
+}
+
+fn in_short(item: &Item) -> String {
+    let Item::Sighted(SightingItem { seen, .. }) = item else { panic!("{item:?}") };
+    match seen {
+        SightedBlocks::Held { base, hashes } => {
+            let names: Vec<u64> = hashes.iter().map(|block| block.get()).collect();
+            format!("{:?} {names:?}", base.map_or(0, BlockHash::get))
+        }
+        SightedBlocks::Touched { block } => format!("touched {}", block.get()),
+    }
+}
+
+#[test]
+fn only_blocks_that_the_log_lacks_are_proposed() {
+    let mut fixture = Fixture::new(2);
+    fixture.sight(0, &[1, 2, 3]);
+    assert_eq!(fixture.say(), ["0 [1, 2, 3]"]);
+    fixture.sight(0, &[1, 2, 3, 4]);
+    assert_eq!(fixture.say(), ["3 [4]"]);
+    fixture.sight(1, &[1, 2, 9]);
+    assert_eq!(fixture.say(), ["2 [9]"]);
+    fixture.sight(1, &[1, 2, 3, 4]);
+    assert_eq!(fixture.say(), ["4 []"]);
+    assert_eq!([0, 1].map(|of| fixture.held(of, &[1, 2, 3, 4])), [4, 4]);
+}
+
+#[test]
+fn the_use_of_a_chain_is_proposed_at_intervals() {
+    let mut fixture = Fixture::new(1);
+    fixture.sight(0, &[1, 2]);
+    fixture.say();
+    let mut told = 0;
+    // Entries are a second apart, and nothing has to go, so the time for which it is kept grows.
+    for _ in 0..64 {
+        fixture.now += Duration::from_secs(1);
+        fixture.sight(0, &[1, 2]);
+        told += fixture.say().len();
+    }
+    assert!((10..=45).contains(&told), "{told} times");
+}
+
+#[test]
+fn sightings_that_failed_to_reach_the_log_are_proposed_again() {
+    let mut fixture = Fixture::new(1);
+    fixture.sight(0, &[1, 2]);
+    fixture.sight(0, &[7]);
+    let (in_flight, items) = fixture.next();
+    assert_eq!(items.len(), 2);
+    assert!(fixture.queue.is_empty());
+    fixture.queue.requeue(&in_flight);
+    assert_eq!(fixture.say(), ["0 [1, 2]", "0 [7]"]);
+    assert!(fixture.queue.is_empty());
+}
+
+#[test]
+fn sightings_that_later_ones_overtook_are_proposed_again() {
+    let mut fixture = Fixture::new(1);
+    fixture.sight(0, &[1, 2]);
+    let (lost, first) = fixture.next();
+    fixture.sight(0, &[7]);
+    let (_, second) = fixture.next();
+    fixture.write(second);
+    assert!(!fixture.queue.is_empty());
+    // Its proposal failed, which was heard later.
+    fixture.queue.requeue(&lost);
+    let (_, again) = fixture.next();
+    assert_eq!(again.iter().map(in_short).collect::<Vec<_>>(), ["0 [1, 2]"]);
+    // It came to the log after all, which refused it. What is in flight is another proposal.
+    fixture.write(first);
+    fixture.write(again);
+    assert_eq!((fixture.held(0, &[1, 2]), fixture.queue.is_empty()), (2, true));
+}
+
+#[test]
+fn sightings_that_a_log_did_not_return_are_proposed_to_the_next_one() {
+    let mut fixture = Fixture::new(1);
+    fixture.sight(0, &[1, 2]);
+    fixture.say();
+    fixture.sight(0, &[7]);
+    let (in_flight, _) = fixture.next();
+    let next = Origin { start: 2, ..fixture.queue.origin() };
+    fixture.queue.start_over(next);
+    let (again, items) = fixture.next();
+    assert_eq!((items.len(), fixture.queue.origin()), (1, next));
+    fixture.queue.requeue(&in_flight);
+    assert!(fixture.queue.is_empty(), "{in_flight:?} failed late, and {again:?} did not");
+}
+
+#[test]
+fn a_chain_whose_base_was_evicted_is_proposed_again_as_a_whole() {
+    let mut fixture = Fixture::new(1);
+    fixture.sight(0, &[1, 2, 3]);
+    fixture.say();
+    fixture.sight(0, &[1, 2, 3, 4]);
+    let (_, items) = fixture.next();
+    assert_eq!(items.iter().map(in_short).collect::<Vec<_>>(), ["3 [4]"]);
+    // Another chain takes all the room before the log comes to this one.
+    let others: Vec<u64> = (100..150).collect();
+    let seen = SightedBlocks::Held { base: None, hashes: blocks(others) };
+    let endpoint = Endpoint::new(fixture.endpoints[0].key.address, Incarnation(1));
+    let (origin, sequence) = (Origin { replica: 2, start: 2 }, Sequence(1));
+    let other = SightingItem { origin, sequence, endpoint, age_ms: 0, seen };
+    fixture.apply(vec![Item::Sighted(other)]);
+    let outcomes = fixture.apply(items);
+    let ItemOutcome::Sighted { sequence, outcome, .. } = &outcomes[0] else { panic!() };
+    assert_eq!(*outcome, Outcome::Refused(Refusal::MissingBase));
+    let mut own = OwnOutcomes::new(fixture.queue.origin());
+    own.add(*sequence, outcome);
+    drop(fixture.queue.returned(&own));
+    assert_eq!(fixture.say(), ["0 [1, 2, 3, 4]"]);
+    assert!(fixture.queue.is_empty());
+}
+
+#[test]
+fn a_request_larger_than_an_entry_is_proposed_as_far_as_it_fits() {
+    let mut fixture = Fixture::with_capacity(1, 100_000);
+    let prompts: Vec<Vec<u64>> =
+        (1..=20).map(|prompt| (1..=3000).map(|block| prompt * 10_000 + block).collect()).collect();
+    fixture.sight(0, &[7]);
+    fixture.sight_all(0, &prompts);
+    assert_eq!(fixture.say(), ["0 [7]"], "the other has an entry of its own");
+    let (_, items) = fixture.next();
+    let batch = Batch { items, ..Batch::default() };
+    batch.encode().unwrap();
+    fixture.apply(batch.items);
+    let held = [&[7][..], &prompts[0], &prompts[19]].map(|names| fixture.held(0, names));
+    assert_eq!(held, [1, 3000, 0]);
+    assert!(fixture.queue.is_empty());
+}
+
+#[test]
+fn sightings_refused_during_eviction_are_proposed_again() {
+    let mut fixture = Fixture::with_capacity(2, 30_000);
+    for names in [1..=8000, 10_001..=18_000, 20_001..=28_000] {
+        fixture.sight(0, &names.collect::<Vec<u64>>());
+        fixture.say();
+    }
+    let endpoint = Endpoint::new(fixture.endpoints[0].key.address, Incarnation(1));
+    let shrinks = EndpointChange::CapacityChanged { endpoint, capacity_blocks: 10 };
+    fixture.apply(vec![Item::Endpoint(shrinks)]);
+    // Three chains of one request, which is said again once for all that were refused.
+    fixture.sight_all(1, &[vec![1_000_001], vec![1_000_002], vec![1_000_003]]);
+    let mut entries = 0;
+    while !fixture.queue.is_empty() {
+        assert!(fixture.say().len() <= 3);
+        entries += 1;
+    }
+    assert!((2..=6).contains(&entries), "{entries} entries");
+    assert_eq!(fixture.held(1, &[1_000_001]), 1);
+}
+
+#[test]
+fn sightings_wait_for_their_endpoint_to_join_and_not_for_ever() {
+    let mut fixture = Fixture::new(1);
+    fixture.endpoints.push(endpoint("late", 1));
+    fixture.sight(1, &[1]);
+    fixture.sight(0, &[1]);
+    assert_eq!(fixture.say(), ["0 [1]"]);
+    assert!(!fixture.queue.is_empty());
+    fixture.now += JOIN_TIMEOUT;
+    assert_eq!(fixture.say(), Vec::<String>::new());
+    assert!(fixture.queue.is_empty());
+}
+
+#[test]
+fn sightings_older_than_the_log_also_wait_for_their_endpoint() {
+    let mut fixture = Fixture::new(0);
+    fixture.endpoints.push(endpoint("late", 0));
+    fixture.sight(0, &[1]);
+    fixture.now += 6 * JOIN_TIMEOUT;
+    assert!(fixture.say().is_empty());
+    assert!(!fixture.queue.is_empty());
+}
+
+#[test]
+fn the_time_without_a_leader_does_not_count_for_an_endpoint_that_has_to_join() {
+    let mut fixture = Fixture::new(0);
+    fixture.endpoints.push(endpoint("late", 0));
+    fixture.is_led = false;
+    fixture.sight(0, &[1]);
+    for _ in 0..3 {
+        assert!(fixture.say().is_empty());
+        fixture.now += JOIN_TIMEOUT;
+    }
+    fixture.is_led = true;
+    assert!(fixture.say().is_empty() && !fixture.queue.is_empty());
+    fixture.now += JOIN_TIMEOUT;
+    assert!(fixture.say().is_empty() && fixture.queue.is_empty());
+}
+
+#[test]
+fn after_a_time_without_a_leader_the_youngest_go_first() {
+    let mut fixture = Fixture::new(1);
+    for name in 1..=2000 {
+        fixture.sight(0, &[name]);
+    }
+    assert_eq!(fixture.say()[0], "0 [2000]");
+    while !fixture.queue.is_empty() {
+        fixture.say();
+    }
+    assert!(fixture.queue.in_flight.is_empty());
+}

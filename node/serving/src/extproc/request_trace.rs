@@ -1,0 +1,245 @@
+//! The spans of a request that is sampled, made from its record.
+
+use std::time::{Duration, Instant};
+
+use convoy_formats::Api;
+use convoy_picking::scheduling::{Decision, ExtensionPoint, Profile, ScorerScores};
+use convoy_proto::{admin::PickFigures, hot::HeaderList};
+use convoy_system::clock;
+use opentelemetry::ContextGuard;
+
+use super::{
+    incoming_request::IncomingRequest,
+    record::{PickOutcome, RequestRecord},
+    thread_context::ThreadContext,
+};
+use crate::spans::{OpenSpan, TraceParent, Traces};
+
+/// One request's span, until the request ends, however it does.
+#[derive(Debug)]
+pub(super) struct RequestTrace {
+    span: OpenSpan,
+}
+
+impl RequestTrace {
+    /// Begins the span of a request, if it is sampled, and has the request carry it on. The caller is the gateway's own span
+    /// if there is one, else the client's.
+    pub(super) fn begin(
+        traces: &Traces,
+        gateway: Option<TraceParent>,
+        headers: &HeaderList,
+        record: &mut RequestRecord,
+        random: &mut fastrand::Rng,
+    ) -> Option<Box<Self>> {
+        let client = || TraceParent::read(headers.get(TraceParent::HEADER)?);
+        let parent = gateway.or_else(client);
+        let Some(mut span) = traces.begin("request", parent, record.started_at, random) else {
+            // Without a caller, the model server would decide anew.
+            let unsampled = parent.is_none().then(|| TraceParent::unsampled(random).header());
+            record.traceparent = unsampled;
+            return None;
+        };
+        traces.add_baggage(&mut span, |name| headers.get(name));
+        record.traceparent = Some(span.header());
+        Some(Box::new(Self { span }))
+    }
+
+    /// Makes this the span of what happens on this thread.
+    pub(super) fn enter(&self) -> ContextGuard {
+        self.span.enter()
+    }
+
+    /// Records the pick: which plugins ran, and for how long.
+    pub(super) fn on_pick(
+        &mut self,
+        request: &IncomingRequest,
+        record: &RequestRecord,
+        context: &ThreadContext,
+    ) {
+        let now = clock::now();
+        let operation = request.scanned().and_then(|scanned| operation(scanned.api));
+        if let Some(operation) = operation {
+            self.span.set("gen_ai.operation.name", operation);
+        }
+        let Some(pick) = &record.pick else { return };
+        let orchestration = self.span.child("request_orchestration", pick.started_at);
+        let profiles = context.service.config.scheduler.profiles().iter();
+        // No profile runs for a request without a body. Those that a request does not need are empty.
+        let ran = profiles.zip(context.scheduling.durations()).enumerate();
+        let ran: Vec<_> =
+            ran.filter(|(_, (_, durations))| record.has_body && !durations.is_empty()).collect();
+        let took: Duration = ran.iter().flat_map(|(_, (_, durations))| durations.iter()).sum();
+        let decision = context.service.config.scheduler.decision(&context.scheduling);
+        let decision = decision.filter(|_| record.has_body);
+        let mut at = now.checked_sub(took).unwrap_or(now);
+        for (number, (profile, durations)) in ran {
+            let decision = decision.filter(|decision| decision.profile() == number);
+            let ran = RanProfile { profile, durations, decision, figures: pick.figures };
+            at = ran.trace(&orchestration, at);
+        }
+        if let Some(split) = decision.and_then(|decision| decision.split()) {
+            let mut stages = orchestration.child("prepare_disaggregation", at);
+            stages.set("llm_d.epp.pd.disaggregation_used", split.prefill);
+            stages.set("llm_d.epp.encode.disaggregation_used", split.encode);
+            stages.end(now);
+        }
+        orchestration.end(now);
+    }
+
+    /// Ends the span with what the record says of the request.
+    pub(super) fn finish(self, record: &RequestRecord, now: Instant) {
+        let Self { mut span } = self;
+        let response = &record.response;
+        if !record.model.is_empty() {
+            span.set("gen_ai.request.model", record.model.clone());
+            span.set("gen_ai.response.model", record.target_model().to_owned());
+        }
+        span.set("llm_d.request_id", record.request_id.clone());
+        span.set("target_model", record.target_model().to_owned());
+        span.set("request_prio", i64::from(record.priority));
+        if let Some(queued) = record.queued.filter(|queued| !queued.is_zero()) {
+            span.set("llm_d.queue.duration_ms", millis(queued));
+        }
+        if let Some(PickOutcome::Picked(endpoint)) = record.pick.as_ref().map(|pick| &pick.outcome)
+        {
+            span.set("server.address", endpoint.ip().to_string());
+            span.set("server.port", i64::from(endpoint.port()));
+        }
+        let tokens = [
+            ("gen_ai.usage.input_tokens", response.usage.prompt_tokens),
+            ("gen_ai.usage.output_tokens", response.usage.completion_tokens),
+            ("gen_ai.usage.cache_read.input_tokens", response.usage.cached_tokens),
+        ];
+        for (key, tokens) in tokens {
+            if let Some(tokens) = tokens {
+                span.set(key, i64::try_from(tokens).unwrap_or(i64::MAX));
+            }
+        }
+        if let Some(at) = response.first_byte_at {
+            span.event("first_token", at);
+        }
+        if let Some(refusal) = &record.refusal {
+            span.set("http.response.status_code", i64::from(refusal.status()));
+            span.fail(refusal.to_string());
+        } else if response.failure.is_some() {
+            span.fail("the model server answered with an error".to_owned());
+        }
+        span.end(response.ended_at.unwrap_or(now));
+    }
+}
+
+/// A profile whose plugins ran one after the other.
+#[derive(Clone, Copy)]
+struct RanProfile<'a> {
+    profile: &'a Profile,
+    durations: &'a [Duration],
+    /// What it decided, if the request went where it said.
+    decision: Option<Decision<'a>>,
+    figures: PickFigures,
+}
+
+impl RanProfile<'_> {
+    /// Writes its spans, which begin at `at`. Returns their end.
+    fn trace(&self, parent: &OpenSpan, mut at: Instant) -> Instant {
+        let mut run = parent.child("run_scheduler_profile", at);
+        run.set("llm_d.epp.scheduling.profile.name", self.profile.name.clone());
+        let mut rows = self.decision.as_ref().into_iter().flat_map(Decision::scores);
+        let mut stage: Option<(ExtensionPoint, OpenSpan)> = None;
+        for ((point, plugin_type, name), &duration) in self.profile.plugins().zip(self.durations) {
+            if stage.as_ref().is_none_or(|(current, _)| *current != point) {
+                let mut span = run.child(stage_name(point), at);
+                self.describe(point, &mut span);
+                if let Some((_, ended)) = stage.replace((point, span)) {
+                    ended.end(at);
+                }
+            }
+            if let Some((ExtensionPoint::Scorer, scoring)) = &stage {
+                let mut scorer = scoring.child(format!("llm_d.epp.scorer.{plugin_type}"), at);
+                scorer.set("llm_d.epp.scorer.type", plugin_type);
+                scorer.set("llm_d.epp.scorer.name", name.to_owned());
+                if let Some(row) = rows.next() {
+                    describe_scores(&row, &mut scorer);
+                }
+                scorer.end(at + duration);
+            }
+            at += duration;
+        }
+        if let Some((_, last)) = stage {
+            last.end(at);
+        }
+        run.end(at);
+        at
+    }
+
+    /// How many endpoints a stage began with, and left.
+    fn describe(&self, point: ExtensionPoint, span: &mut OpenSpan) {
+        let Some(decision) = self.decision else { return };
+        let kept = i64::from(self.figures.candidates_total);
+        match point {
+            ExtensionPoint::Filter => {
+                let all = kept + i64::from(self.figures.filtered_out);
+                span.set("llm_d.epp.filter.candidate_endpoints", all);
+                span.set("llm_d.epp.filter.filtered_endpoints", kept);
+            }
+            ExtensionPoint::Scorer => {
+                span.set("llm_d.epp.scoring.candidate_endpoints", kept);
+                span.set("llm_d.epp.scorer.count", whole(decision.scores().count()));
+            }
+            ExtensionPoint::Picker => {
+                span.set("llm_d.epp.picker.candidate_endpoints", kept);
+            }
+        }
+    }
+}
+
+fn describe_scores(scored: &ScorerScores<'_>, span: &mut OpenSpan) {
+    let count = whole(scored.scores.len());
+    span.set("llm_d.epp.scorer.weight", scored.weight.get());
+    span.set("llm_d.epp.scorer.candidate_endpoints", count);
+    span.set("llm_d.epp.scorer.endpoints_scored", count);
+    span.set("llm_d.epp.scorer.score.max", scored.scores.iter().copied().fold(0.0, f64::max));
+    #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 endpoints")]
+    let mean = scored.scores.iter().sum::<f64>() / scored.scores.len().max(1) as f64;
+    span.set("llm_d.epp.scorer.score.avg", mean);
+}
+
+fn whole(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+fn stage_name(point: ExtensionPoint) -> &'static str {
+    match point {
+        ExtensionPoint::Filter => "filter_endpoints",
+        ExtensionPoint::Scorer => "llm_d.epp.scoring",
+        ExtensionPoint::Picker => "pick_endpoints",
+    }
+}
+
+/// The operation by OpenTelemetry's conventions for generative AI, if they have it.
+fn operation(api: Api) -> Option<&'static str> {
+    match api {
+        Api::Chat
+        | Api::Responses
+        | Api::Conversations
+        | Api::Messages
+        | Api::VertexChat
+        | Api::VertexPredict => Some("chat"),
+        Api::Completions
+        | Api::Generate
+        | Api::VllmGenerate
+        | Api::VllmGrpc
+        | Api::VllmInference => Some("text_completion"),
+        Api::Embeddings => Some("embeddings"),
+        Api::Images
+        | Api::Pooling
+        | Api::Scoring
+        | Api::Tokenization
+        | Api::Transcription
+        | Api::MessageTokens
+        | Api::Passthrough => None,
+    }
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,290 @@
+//! Sessions of requests that several endpoints serve: requests in, answers out, without sockets.
+
+use std::{sync::Arc, time::Duration};
+
+use convoy_picking::{
+    config::{ConfigSource, Overrides, load},
+    endpoints::{Member, PoolEndpoint},
+};
+use convoy_plugins::PLUGINS;
+use convoy_proto::{
+    base::{HeaderMap, HeaderValue},
+    ext_proc::{
+        HeadersResponse, HttpBody, HttpHeaders, ProcessingRequest, ProcessingResponse,
+        processing_request::Request, processing_response::Response,
+    },
+    hot::DESTINATION,
+};
+use convoy_system::clock;
+use prometheus_client::registry::Registry;
+use prost::Message as _;
+
+use crate::{
+    bounds::{Bounds, ConnectionLimits},
+    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
+    fixture,
+    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    prefix::SightingLimits,
+    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
+};
+
+const RESPONSES: &str = "/v1/responses";
+
+/// Serves requests in process, with two endpoints that read prompts and two that answer.
+struct Picker(ThreadContext);
+
+/// What a client and its gateway get to know of one request.
+#[derive(Debug, Default)]
+struct Served {
+    endpoint: Option<String>,
+    refusal: Option<i32>,
+    prefill: Option<String>,
+    response_headers: Vec<(String, String)>,
+}
+
+impl Served {
+    fn response_header(&self, name: &str) -> Option<&str> {
+        let found = self.response_headers.iter().find(|(header, _)| header == name);
+        found.map(|(_, value)| value.as_str())
+    }
+}
+
+impl Picker {
+    fn of(config: &str) -> Self {
+        let source = ConfigSource::Text(config.to_owned());
+        let config = load(&source, &Overrides::default(), &PLUGINS).unwrap();
+        let (mut registry, view) = (Registry::default(), PublishedView::new());
+        let roles = ["decode", "decode", "prefill", "prefill"];
+        let members = (0..).zip(roles).map(|(slot, role)| {
+            let endpoint = fixture::endpoint(&format!("{role}-{slot}"), slot);
+            let labels = [("llm-d.ai/role".to_owned(), role.to_owned())].into();
+            Arc::new(PoolEndpoint { labels, ..PoolEndpoint::clone(&endpoint) })
+        });
+        let members: Vec<_> = members.collect();
+        view.store(fixture::view(&members.iter().collect::<Vec<_>>()), true);
+        let picks = PickMetrics::register(&mut registry);
+        let bounds = SightingLimits {
+            memberships_max: 1 << 20,
+            sightings_waiting_max: 100,
+            sightings_bytes_max: 1 << 20,
+        };
+        let service = Service {
+            view,
+            speeds: PublishedSpeeds::default(),
+            config,
+            prefixes: Some(fixture::prefixes(fixture::settings(), bounds)),
+            behaviour: Behaviour {
+                load_age_max: Duration::from_secs(2),
+                observation: ResponseObservation::Full,
+                request_deadline: Duration::from_mins(1),
+                apply_subset: true,
+                emit_scores: false,
+                report_served: false,
+            },
+            bounds: Bounds::new(ConnectionLimits {
+                body_bytes_max: 1 << 20,
+                bodies_bytes_max: 1 << 20,
+                streams_max: 10,
+                connections_max: 1,
+                transit_bytes_max: 1 << 20,
+            }),
+            streams: StreamMetrics::register(&mut registry),
+            picks,
+            policies: PublishedPolicies::default(),
+            queue: None,
+            tenants: None,
+            models: None,
+            recent_picks: RecentPicks::default(),
+            traces: None,
+            requests: RequestMetrics::register(&mut registry),
+        };
+        Self(ThreadContext::new(Arc::new(service), fastrand::Rng::with_seed(7)))
+    }
+
+    /// Serves a short prompt.
+    fn serve(&mut self, headers: &[(&str, &str)]) -> Served {
+        self.exchange(headers, "/v1/completions", r#"{"model": "m", "prompt": "Hello"}"#, "{}")
+    }
+
+    /// Serves a request with this body, to the end of its response.
+    fn exchange(
+        &mut self,
+        headers: &[(&str, &str)],
+        path: &str,
+        body: &str,
+        response: &str,
+    ) -> Served {
+        let headers = headers.iter().copied().chain([(":path", path)]);
+        let messages = [
+            Request::RequestHeaders(with_headers(headers)),
+            Request::RequestBody(whole(body)),
+            Request::ResponseHeaders(with_headers([(":status", "200")].into_iter())),
+            Request::ResponseBody(whole(response)),
+        ];
+        let mut exchange = Exchange::open(&self.0, clock::now());
+        let mut served = Served::default();
+        for request in messages {
+            let message = ProcessingRequest { request: Some(request), ..Default::default() };
+            let message = message.encode_to_vec().into();
+            exchange.on_message(message, &mut self.0, clock::now()).unwrap();
+            for (head, body) in self.0.outbox.messages() {
+                let bytes = [head].into_iter().chain(body.iter().map(|piece| &piece[..]));
+                let answer = bytes.collect::<Vec<_>>().concat();
+                served.hear(ProcessingResponse::decode(&answer[..]).unwrap());
+            }
+            self.0.outbox.clear();
+            if served.refusal.is_some() {
+                break;
+            }
+        }
+        exchange.close(&self.0);
+        served
+    }
+}
+
+impl Served {
+    /// Takes what an answer sets.
+    fn hear(&mut self, answer: ProcessingResponse) {
+        let (headers, is_request) = match answer.response {
+            Some(Response::RequestHeaders(HeadersResponse { response })) => (response, true),
+            Some(Response::ResponseHeaders(HeadersResponse { response })) => (response, false),
+            Some(Response::ImmediateResponse(refusal)) => {
+                self.refusal = refusal.status.map(|status| status.code);
+                return;
+            }
+            _ => return,
+        };
+        let set = headers.and_then(|headers| headers.header_mutation).unwrap().set_headers;
+        let set = set.into_iter().filter_map(|option| option.header);
+        let set = set.map(|header| (header.key, String::from_utf8(header.raw_value.into())));
+        let set: Vec<_> = set.map(|(name, value)| (name, value.unwrap())).collect();
+        if is_request {
+            let named = |wanted: &str| set.iter().find(|(name, _)| name == wanted).cloned();
+            self.endpoint = named(DESTINATION).map(|(_, address)| address);
+            self.prefill = named("x-llm-d-prefiller-host-port").map(|(_, address)| address);
+        } else {
+            self.response_headers = set;
+        }
+    }
+}
+
+fn with_headers<'a>(headers: impl Iterator<Item = (&'a str, &'a str)>) -> HttpHeaders {
+    let headers = headers.map(|(key, value)| HeaderValue {
+        key: key.to_owned(),
+        raw_value: value.to_owned().into(),
+        ..HeaderValue::default()
+    });
+    HttpHeaders { headers: Some(HeaderMap { headers: headers.collect() }), ..Default::default() }
+}
+
+fn whole(body: &str) -> HttpBody {
+    HttpBody { body: body.to_owned().into(), end_of_stream: true, ..HttpBody::default() }
+}
+
+/// Every prompt is read by another endpoint than the one that answers. `sessions` are plugins, and each profile
+/// begins with one.
+fn split(sessions: &str, [prefill, decode]: [&str; 2]) -> String {
+    format!(
+        "apiVersion: llm-d.ai/v1alpha1
+kind: EndpointPickerConfig
+plugins:
+- type: always-disagg-pd-decider
+- type: disagg-profile-handler
+  parameters: {{deciders: {{prefill: always-disagg-pd-decider}}}}
+- type: prefill-filter
+- type: decode-filter
+- type: random-picker
+{sessions}
+schedulingProfiles:
+- name: prefill
+  plugins: [{{pluginRef: {prefill}}}, {{pluginRef: prefill-filter}}]
+- name: decode
+  plugins: [{{pluginRef: {decode}}}, {{pluginRef: decode-filter}}]
+"
+    )
+}
+
+#[test]
+fn a_session_whose_prompts_are_read_elsewhere_is_served_again() {
+    let session = "- {type: session-affinity-filter, parameters: {strategy: session_id}}";
+    let mut picker = Picker::of(&split(session, ["prefill-filter", "session-affinity-filter"]));
+    let first = picker.serve(&[("x-session-id", "a")]);
+    for _ in 0..20 {
+        let next = picker.serve(&[("x-session-id", "a")]);
+        assert_eq!((next.refusal, next.endpoint), (None, first.endpoint.clone()));
+    }
+}
+
+/// The session of each profile, with a token of its own.
+const TOKENS: &str = "
+- {type: session-affinity-filter, name: answering}
+- type: session-affinity-filter
+  name: reading
+  parameters: {profileName: prefill, encodedEndpointHeaderConfig: {header: x-session-token-prefill}}
+";
+
+#[test]
+fn each_profile_has_a_token_that_leads_back_to_its_endpoint() {
+    let mut picker = Picker::of(&split(TOKENS, ["reading", "answering"]));
+    let first = picker.serve(&[]);
+    let names = ["x-session-token", "x-session-token-prefill"];
+    let tokens = names.map(|name| first.response_header(name).unwrap());
+    for _ in 0..20 {
+        let next = picker.serve(&[(names[0], tokens[0]), (names[1], tokens[1])]);
+        assert_eq!((&next.endpoint, &next.prefill), (&first.endpoint, &first.prefill));
+        assert_eq!(names.map(|name| next.response_header(name).unwrap()), tokens);
+    }
+}
+
+#[test]
+fn a_profile_that_did_not_run_has_no_token() {
+    let config = split(TOKENS, ["reading", "answering"]);
+    let config = config.replace("{deciders: {prefill: always-disagg-pd-decider}}", "{}");
+    let served = Picker::of(&config).serve(&[]);
+    assert_eq!(served.prefill, None);
+    assert!(served.response_header("x-session-token").is_some());
+    assert_eq!(served.response_header("x-session-token-prefill"), None);
+}
+
+#[test]
+fn a_session_id_is_bound_to_an_endpoint_of_each_profile() {
+    let sessions = "
+- {type: session-affinity-filter, name: answering, parameters: {strategy: session_id}}
+- {type: session-affinity-filter, name: reading, parameters: {strategy: session_id, profileName: prefill}}
+";
+    let mut picker = Picker::of(&split(sessions, ["reading", "answering"]));
+    let session = [("x-session-id", "a")];
+    let first = picker.serve(&session);
+    for _ in 0..20 {
+        let next = picker.serve(&session);
+        assert_eq!((&next.endpoint, &next.prefill), (&first.endpoint, &first.prefill));
+    }
+}
+
+#[test]
+fn a_response_is_continued_where_it_was_made() {
+    let sessions = "
+- type: session-affinity-filter
+  parameters: {strategy: session_id, sessionIdConfig: {sources: [{attribute: previous-response}]}}
+";
+    let mut picker = Picker::of(&split(sessions, ["prefill-filter", "session-affinity-filter"]));
+    let first = picker.exchange(&[], RESPONSES, r#"{"input": "Hello"}"#, r#"{"id": "resp_1"}"#);
+    let next = r#"{"input": "And?", "previous_response_id": "resp_1"}"#;
+    for _ in 0..20 {
+        let served = picker.exchange(&[], RESPONSES, next, r#"{"id": "resp_2"}"#);
+        assert_eq!(served.endpoint, first.endpoint);
+    }
+}
+
+#[test]
+fn the_endpoint_that_reads_prompts_shows_how_fast_it_does() {
+    let mut picker = Picker::of(&split("", ["prefill-filter", "decode-filter"]));
+    let prompt = format!(r#"{{"prompt": "{}", "stream": true}}"#, "word ".repeat(2000));
+    let served = picker.exchange(&[], "/v1/completions", &prompt, "data: {}\n\n");
+    let view = picker.0.service.view.load();
+    let has_read =
+        |member: &&Member| 0 < member.endpoint.in_flight.reading().take_news().read.work.prompts;
+    let shown = view.members.iter().filter(has_read);
+    let shown: Vec<_> = shown.map(|member| Some(member.endpoint.address_text.clone())).collect();
+    assert_eq!(shown, [served.prefill]);
+}

@@ -1,0 +1,356 @@
+//! The prefix index as picks use it: hashes prompts, looks up matches, offers sightings.
+
+use std::{ops::ControlFlow, sync::Arc, time::Instant};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use convoy_formats::ScannedRequest;
+use convoy_picking::{
+    endpoints::{PoolEndpoint, View},
+    settings::{PrefixSettings, TOKEN_BYTES},
+};
+use convoy_prefix_index::{
+    BlockHash, CHAIN_BLOCKS_MAX, ChainBuilder, HashParams, Index, Parameters, Statistics,
+};
+use convoy_system::{
+    clock,
+    intake::{Intake, IntakeRefused},
+};
+use tokio::sync::watch;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{
+    Sighting, SightingLimits,
+    chains::Chains,
+    last_uses::LastUses,
+    latest::LatestSightings,
+    metrics::{Dropped, PrefixMetrics},
+    published::{IndexSource, Naming, PublishedIndexes},
+    scratch::{ChainSubject, PromptScratch},
+    sighting::{Allowance, Withdrawn},
+};
+use crate::published::TokenLengths;
+
+/// A request whose prompts are looked up. It has no `Debug`, because prompts must not be logged.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "it would write the prompt")]
+pub struct PromptQuery<'a> {
+    /// `None` if its body was not read.
+    pub request: Option<&'a ScannedRequest>,
+    /// The model after rewrite.
+    pub model: &'a str,
+    /// The body that `request` was read from.
+    pub chunks: &'a [Bytes],
+    /// The sessions that the request may belong to.
+    pub sessions: &'a [SessionName<'a>],
+}
+
+/// A session that an endpoint is bound to.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionName<'a> {
+    /// `None` if the request names none.
+    pub id: Option<&'a str>,
+    /// The profile whose endpoint it is; empty for the one that answers.
+    pub profile: &'a str,
+}
+
+/// The prefix index, as picks see it. Its public fields are for the actors that keep it.
+#[derive(Clone, Debug)]
+pub struct Prefixes {
+    pub published: Arc<ArcSwap<PublishedIndexes>>,
+    pub latest: Arc<LatestSightings>,
+    pub last_uses: Arc<LastUses>,
+    pub settings: PrefixSettings,
+    pub intake: Intake<Sighting>,
+    pub withdrawals: Intake<Withdrawn>,
+    /// Takes those that are to be in the log.
+    pub proposals: Intake<Sighting>,
+    allowance: Arc<Allowance>,
+    pub metrics: PrefixMetrics,
+    token_lengths: TokenLengths,
+    /// Whether picks have read the log's index.
+    pub joined: watch::Sender<bool>,
+}
+
+impl Prefixes {
+    /// Empty, with blocks named by `params`. Sightings go nowhere until actors are wired to the intakes.
+    pub fn new(
+        params: HashParams,
+        settings: PrefixSettings,
+        bounds: SightingLimits,
+        metrics: PrefixMetrics,
+        token_lengths: TokenLengths,
+    ) -> Self {
+        let empty = Index::new(Parameters { hash: params.clone(), memberships_max: 0 });
+        let overlay = IndexSource { reader: empty.reader(), places: Vec::new(), reservation: None };
+        let naming = Naming { params: Arc::new(params), number: 0 };
+        let published = PublishedIndexes { naming, overlay, log: None };
+        Self {
+            published: Arc::new(ArcSwap::from_pointee(published)),
+            latest: Arc::default(),
+            last_uses: Arc::new(LastUses::new(clock::now())),
+            settings,
+            intake: Intake::new(bounds.sightings_waiting_max),
+            withdrawals: Intake::new(bounds.sightings_waiting_max),
+            proposals: Intake::new(bounds.sightings_waiting_max),
+            allowance: Arc::new(Allowance::new(bounds.sightings_bytes_max)),
+            metrics,
+            token_lengths,
+            joined: watch::Sender::new(false),
+        }
+    }
+
+    /// Waits until picks read the log's index, and name blocks as it does.
+    pub async fn joined(&self) {
+        let mut joined = self.joined.subscribe();
+        // Its sender is here.
+        drop(joined.wait_for(|joined| *joined).await);
+    }
+
+    /// Hashes the prompts of `query` and looks up how much of them each endpoint of `view` holds: for each
+    /// prompt the longest match of the latest sightings, the overlay and the log's index. The result is in
+    /// `scratch`.
+    pub fn look_up(
+        &self,
+        query: &PromptQuery<'_>,
+        view: &View,
+        now: Instant,
+        scratch: &mut PromptScratch,
+    ) {
+        scratch.clear();
+        let mut published = self.published.load();
+        scratch.chains.begin(published.naming.number);
+        for (number, session) in query.sessions.iter().enumerate() {
+            if let Some(id) = session.id {
+                name_session(id, session.profile, &published.naming.params, scratch);
+                scratch.named.push(number);
+            }
+        }
+        if let Some(request) = query.request {
+            self.hash(request, query, &published.naming.params, scratch);
+        }
+        let width = view.members.len();
+        scratch.matched.resize(width, 0);
+        scratch.sessions.resize(width * query.sessions.len(), 0);
+        // The latest sightings first: what the overlay takes from there meanwhile is in its index, which is
+        // read after.
+        self.latest.matches(&scratch.chains, view, now, &mut scratch.recent);
+        let last = self.published.load();
+        if last.naming.number == scratch.chains.naming() {
+            published = last;
+        }
+        scratch.slots.clear();
+        scratch.slots.extend(view.members.iter().map(|member| member.endpoint.slot));
+        let log = published.log.as_ref();
+        let mut recent = scratch.recent.iter().peekable();
+        for (number, chain) in (0..).zip(scratch.chains.iter()) {
+            scratch.deepest.clear();
+            scratch.deepest.resize(view.members.len(), 0);
+            while let Some(sighted) = recent.next_if(|sighted| sighted.chain == number) {
+                if let Some(deepest) = scratch.deepest.get_mut(sighted.position as usize) {
+                    *deepest = sighted.blocks;
+                }
+            }
+            for source in [Some(&published.overlay), log].into_iter().flatten() {
+                let room = (&mut scratch.depths, scratch.deepest.as_mut_slice());
+                deepen(source, chain, &scratch.slots, room);
+            }
+            let row = match scratch.subject(number as usize) {
+                ChainSubject::Prompt => Some(scratch.matched.as_mut_slice()),
+                ChainSubject::Session(session) => {
+                    scratch.sessions.get_mut(session * width..(session + 1) * width)
+                }
+            };
+            for (matched, deepest) in row.into_iter().flatten().zip(&scratch.deepest) {
+                *matched += deepest;
+            }
+        }
+    }
+
+    /// See [`LastUses::is_old`].
+    pub fn is_old(
+        &self,
+        endpoint: &PoolEndpoint,
+        (prompt, matched): (&[BlockHash], u32),
+        now: Instant,
+    ) -> bool {
+        self.last_uses.is_old(endpoint, (prompt, matched), now)
+    }
+
+    /// Statistics of the log's index; zeros until this replica has it.
+    pub fn statistics(&self) -> Statistics {
+        let published = self.published.load();
+        published.log.as_ref().map(|log| log.reader.statistics()).unwrap_or_default()
+    }
+
+    /// Statistics of the overlay.
+    pub fn overlay(&self) -> Statistics {
+        self.published.load().overlay.reader.statistics()
+    }
+
+    /// Sightings that are still needed, because their requests run or the log has not returned them yet.
+    pub fn pending(&self) -> usize {
+        self.allowance.sightings()
+    }
+
+    /// Records that `endpoint` was picked at `now` for the request in `scratch`. The next pick sees it.
+    pub fn sighted(
+        &self,
+        endpoint: &Arc<PoolEndpoint>,
+        now: Instant,
+        scratch: &PromptScratch,
+    ) -> Option<Sighting> {
+        self.sight(endpoint, now, &scratch.chains)
+    }
+
+    /// The same for an endpoint that serves a part of the request: what `keeps` says.
+    pub fn sighted_part(
+        &self,
+        endpoint: &Arc<PoolEndpoint>,
+        now: Instant,
+        scratch: &PromptScratch,
+        keeps: impl Fn(ChainSubject) -> bool,
+    ) -> Option<Sighting> {
+        let subjects = (0..scratch.named.len()).map(|chain| scratch.subject(chain));
+        if subjects.chain([ChainSubject::Prompt]).all(&keeps) {
+            return self.sighted(endpoint, now, scratch);
+        }
+        let mut part = Chains::default();
+        part.begin(scratch.chains.naming());
+        for (number, chain) in scratch.chains.iter().enumerate() {
+            if keeps(scratch.subject(number)) {
+                part.push(chain);
+            }
+        }
+        self.sight(endpoint, now, &part)
+    }
+
+    /// Binds sessions that get their `id` with the response to the endpoint that answers: one for each of `profiles`.
+    pub fn bind(&self, id: &str, profiles: &[String], endpoint: &Arc<PoolEndpoint>, now: Instant) {
+        let (published, mut scratch) = (self.published.load(), PromptScratch::default());
+        scratch.chains.begin(published.naming.number);
+        for profile in profiles {
+            name_session(id, profile, &published.naming.params, &mut scratch);
+        }
+        if let Some(sighting) = self.sight(endpoint, now, &scratch.chains) {
+            self.confirm(&sighting);
+        }
+    }
+
+    pub(super) fn sight(
+        &self,
+        endpoint: &Arc<PoolEndpoint>,
+        now: Instant,
+        chains: &Chains,
+    ) -> Option<Sighting> {
+        if chains.is_empty() {
+            return None;
+        }
+        let sighting = Sighting::new(endpoint, chains, now, &self.allowance);
+        match &sighting {
+            Some(sighting) => self.offer(sighting),
+            None => self.metrics.dropped(Dropped::Memory),
+        }
+        sighting
+    }
+
+    pub(super) fn offer(&self, sighting: &Sighting) {
+        // Before the overlay receives it, which removes it from the latest ones.
+        if !self.latest.insert(sighting) {
+            self.metrics.shed();
+        }
+        match self.intake.offer(sighting.clone()) {
+            Ok(()) => {}
+            Err(IntakeRefused::Full(_)) => self.metrics.dropped(Dropped::Waiting),
+            Err(IntakeRefused::Stopped) => self.metrics.dropped(Dropped::Stopped),
+        }
+    }
+
+    /// Hashes each prompt into a chain, up to the bound on blocks.
+    fn hash(
+        &self,
+        request: &ScannedRequest,
+        query: &PromptQuery<'_>,
+        params: &HashParams,
+        scratch: &mut PromptScratch,
+    ) {
+        let &PromptQuery { model, chunks, .. } = query;
+        let salt = Some(request.cache_salt.as_str()).filter(|salt| !salt.is_empty());
+        let begin = |chain| ChainBuilder::reusing(params, model, salt, chain);
+        let block_bytes = params.block_bytes() as usize;
+        let mut builder = Some(begin(std::mem::take(&mut scratch.chain)));
+        let (mut current, mut bytes_left) = (0, self.bytes_left(&scratch.chains, block_bytes));
+        let (length, mut is_cut) = (&mut scratch.length, false);
+        request.prompts.read(chunks, |source, text| {
+            if source.prompt != current {
+                let chain = builder.take().map(ChainBuilder::finish).unwrap_or_default();
+                scratch.chains.push(&chain);
+                builder = Some(begin(chain));
+                current = source.prompt;
+                bytes_left = self.bytes_left(&scratch.chains, block_bytes);
+            }
+            let text = text.get(..bytes_left).unwrap_or(text);
+            bytes_left -= text.len();
+            length.text.add(source, text);
+            if let Some(builder) = &mut builder {
+                builder.update(text);
+            }
+            is_cut |= bytes_left == 0;
+            if bytes_left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        length.block_bytes = params.block_bytes();
+        if is_cut {
+            let all = u64::from(request.prompts.tokens()) * u64::from(TOKEN_BYTES);
+            length.unread_bytes = all.saturating_sub(length.text.bytes());
+        }
+        length.tokens = self.token_lengths.tokens(model, length.text, length.unread_bytes);
+        let Some((chain, end)) = builder.map(ChainBuilder::pause) else { return };
+        scratch.end = (!is_cut && request.prompts.count() == 1).then_some(end);
+        scratch.chains.push(&chain);
+        scratch.chain = chain;
+    }
+
+    /// Bytes of the next prompt that are hashed, after those in `chains`.
+    fn bytes_left(&self, chains: &Chains, block_bytes: usize) -> usize {
+        self.chain_blocks_max().min(chains.blocks_left()) * block_bytes
+    }
+
+    pub(super) fn chain_blocks_max(&self) -> usize {
+        let configured = self.settings.chain_blocks_max;
+        configured.map_or(CHAIN_BLOCKS_MAX, |max| CHAIN_BLOCKS_MAX.min(max as usize))
+    }
+}
+
+/// Adds a chain of one block that stands for the session `id` at the endpoint of `profile`: the index then knows, on all
+/// replicas, where requests of the session were sent.
+fn name_session(id: &str, profile: &str, params: &HashParams, scratch: &mut PromptScratch) {
+    let chain = std::mem::take(&mut scratch.chain);
+    let mut builder = ChainBuilder::reusing(params, profile, Some("session"), chain);
+    let digest = xxh3_128(id.as_bytes()).to_le_bytes();
+    for _ in 0..(params.block_bytes() as usize).div_ceil(digest.len()) {
+        builder.update(&digest);
+    }
+    scratch.chain = builder.finish();
+    scratch.chains.push(scratch.chain.get(..1).unwrap_or_default());
+}
+
+/// Raises the match of each endpoint in `slots` to the one in `source`, if that is longer. `depths` is
+/// scratch memory.
+fn deepen(
+    source: &IndexSource,
+    chain: &[BlockHash],
+    slots: &[u32],
+    (depths, deepest): (&mut Vec<u32>, &mut [u32]),
+) {
+    depths.resize(source.reader.slots(), 0);
+    if source.reader.depths(chain, depths) != 0 {
+        for (deepest, &slot) in deepest.iter_mut().zip(slots) {
+            let slot = source.slot(slot);
+            let depth = slot.and_then(|slot| depths.get(slot.0 as usize)).copied();
+            *deepest = (*deepest).max(depth.unwrap_or(0));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,38 @@
+//! The dispatcher: lets waiting requests go as the pool gets room, and has running ones make room.
+//!
+//! Owns: nothing; requests wait in the [`RequestQueue`], which it shares with the connections.
+//! Receives: a notice when a request arrives, or others say what waits with them.
+//! Publishes: verdicts, to the connections of the requests.
+//! Restarts: without a loss.
+
+use std::time::Duration;
+
+use convoy_system::clock;
+use tokio::time::{sleep, timeout};
+
+use super::RequestQueue;
+
+/// Between two looks at the pool while requests wait or may have to end. Nothing looks while none does.
+const DISPATCH_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Between two times that idle tenants are forgotten.
+const TIDY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until it is dropped. `members` counts the replicas of the cluster.
+pub async fn dispatch(queue: RequestQueue, members: impl Fn() -> usize) {
+    let mut tidied_at = clock::now();
+    loop {
+        let now = clock::now();
+        let is_busy = queue.dispatch(now);
+        if TIDY_INTERVAL <= now.saturating_duration_since(tidied_at) {
+            tidied_at = now;
+            queue.tidy(u32::try_from(members()).unwrap_or(u32::MAX), now);
+        }
+        if is_busy {
+            sleep(DISPATCH_INTERVAL).await;
+        } else {
+            // Whether a request came or the time is over, the next step is the same.
+            drop(timeout(TIDY_INTERVAL, queue.due()).await);
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The queue: requests wait here while the pool is full, if flow control is on.
+//!
+//! A request that finds room is picked for without this module's lock. One that does not stays with its connection,
+//! which is told when it may go. The order is that of [`convoy_picking::flow_control`], over all replicas.
+
+mod tallies;
+
+pub use tallies::QueueTallies;
+
+mod request_queue;
+
+pub use request_queue::{QueueArguments, QueueRefusal, QueuedRequest, RequestQueue};
+
+mod reply;
+
+pub use reply::{QueueVerdict, ReleasedRequest, ReplyAddress};
+
+mod eviction;
+
+pub use eviction::EvictableRequest;
+
+mod dispatcher;
+
+pub use dispatcher::dispatch;
+
+mod gossiped;
+
+pub use gossiped::ReportedQueue;
+
+mod gauges;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,403 @@
+//! The requests of this replica that wait, for its connections and for gossip.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use convoy_picking::{
+    admission::{PoolRoom, SaturationDetector, is_below},
+    flow_control::{
+        CountedRequest, DemandKey, Fairness, FlowQueue, FlowSettings, PriorityDemand, QueueTicket,
+        TenantDemand, WaitingRequest,
+    },
+    scheduling::{Candidate, Candidates, Named, PickContext},
+};
+use convoy_proto::{admin::QueuedBehind, hot::HeaderList};
+use convoy_system::clock;
+use tokio::sync::Notify;
+
+mod evicting;
+
+use super::{
+    eviction::RunningRequests,
+    reply::{QueueVerdict, ReleasedRequest, ReplyAddress},
+    tallies::QueueTallies,
+};
+use crate::{
+    metrics::{QueueMetrics, WaitEnd},
+    published::{PublishedSpeeds, PublishedView},
+};
+
+/// The queue of this replica. Clones share it.
+#[derive(Clone, Debug)]
+pub struct RequestQueue(Arc<SharedQueue>);
+
+/// What a queue goes by.
+#[derive(Clone, Debug)]
+pub struct QueueArguments {
+    pub settings: FlowSettings,
+    pub detector: Named<dyn SaturationDetector>,
+    pub view: PublishedView,
+    pub speeds: PublishedSpeeds,
+    /// Older loads are unknown.
+    pub load_age_max: Duration,
+    pub metrics: QueueMetrics,
+    /// This replica's start, by which others know it.
+    pub start: u64,
+}
+
+#[derive(Debug)]
+struct SharedQueue {
+    arguments: QueueArguments,
+    /// The highest priority that waits on any replica; [`i64::MIN`] while nobody waits.
+    first_priority: AtomicI64,
+    /// Requests that may go and are not picked for yet.
+    released: Arc<AtomicU32>,
+    /// The same on all other replicas.
+    released_elsewhere: AtomicU32,
+    /// The replicas of the cluster; 0 if they are not known.
+    members: AtomicU32,
+    /// The other replicas that this one hears.
+    heard: AtomicU32,
+    /// This replica's share of the pool's room, in thousandths: less than all of it only while it is cut off.
+    share: AtomicU32,
+    is_closed: AtomicBool,
+    /// Held for microseconds: no call waits, and each does a bounded number of steps.
+    waiting: Mutex<WaitingRequests>,
+    running: RunningRequests,
+    /// The dispatcher has something to do.
+    due: Notify,
+}
+
+#[derive(Debug)]
+struct WaitingRequests {
+    queue: FlowQueue,
+    /// Requests of other replicas that do not wait, by the start of each.
+    elsewhere: BTreeMap<u64, QueueTallies>,
+    /// The starts of replicas that have stopped since all were heard, and leave their share to the others.
+    left: BTreeSet<u64>,
+    replies: HashMap<QueueTicket, WaitingReply>,
+}
+
+#[derive(Debug)]
+struct WaitingReply {
+    address: ReplyAddress,
+    priority: i32,
+    arrived_at: Instant,
+}
+
+/// Why a request cannot wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueRefusal {
+    Full {
+        pool_is_empty: bool,
+    },
+    /// The replica is stopping.
+    Closed,
+}
+
+/// A request in the queue. It leaves the queue when this is dropped.
+#[derive(Debug)]
+pub struct QueuedRequest {
+    queue: RequestQueue,
+    ticket: QueueTicket,
+    /// What waited when it came.
+    pub behind: QueuedBehind,
+}
+
+const WHOLE_SHARE: u32 = 1000;
+
+impl RequestQueue {
+    pub fn new(arguments: QueueArguments) -> Self {
+        let queue = FlowQueue::new(arguments.settings.clone(), clock::now());
+        Self(Arc::new(SharedQueue {
+            arguments,
+            first_priority: AtomicI64::new(i64::MIN),
+            released: Arc::default(),
+            released_elsewhere: AtomicU32::new(0),
+            members: AtomicU32::new(0),
+            heard: AtomicU32::new(0),
+            share: AtomicU32::new(WHOLE_SHARE),
+            is_closed: AtomicBool::new(false),
+            waiting: Mutex::new(WaitingRequests {
+                queue,
+                elsewhere: BTreeMap::new(),
+                left: BTreeSet::new(),
+                replies: HashMap::new(),
+            }),
+            running: RunningRequests::default(),
+            due: Notify::new(),
+        }))
+    }
+
+    /// Whether a request of `priority` need not wait: the pool has room, and nobody waits who comes first. Takes no lock.
+    pub fn has_room(
+        &self,
+        priority: i32,
+        context: &PickContext<'_>,
+        candidates: &[Candidate],
+    ) -> bool {
+        let waits_first = i64::from(priority) <= self.0.first_priority.load(Ordering::Relaxed);
+        if waits_first || candidates.is_empty() {
+            return false;
+        }
+        let QueueArguments { settings, detector, .. } = &self.0.arguments;
+        let saturation = detector.plugin.saturation(context, candidates) / self.share();
+        is_below(saturation, settings.ceiling(priority, saturation, 1))
+    }
+
+    /// Has a request wait, whose verdict is sent to `address`.
+    pub fn push(
+        &self,
+        request: &WaitingRequest,
+        address: ReplyAddress,
+    ) -> Result<QueuedRequest, QueueRefusal> {
+        let WaitingRequest { priority, arrived_at, .. } = *request;
+        let refused = |end, refusal| {
+            self.metrics().ended(priority, end, Duration::ZERO);
+            Err(refusal)
+        };
+        if self.0.is_closed.load(Ordering::Relaxed) {
+            return refused(WaitEnd::RejectedOther, QueueRefusal::Closed);
+        }
+        let mut waiting = self.lock();
+        let [higher_priority, same_priority] = waiting.queue.ahead(priority);
+        let Ok(ticket) = waiting.queue.push(request) else {
+            drop(waiting);
+            let pool_is_empty = self.0.arguments.view.load().ready() == 0;
+            let end = if pool_is_empty {
+                WaitEnd::RejectedNoEndpoints
+            } else {
+                WaitEnd::RejectedCapacity
+            };
+            return refused(end, QueueRefusal::Full { pool_is_empty });
+        };
+        waiting.replies.insert(ticket, WaitingReply { address, priority, arrived_at });
+        self.publish(&waiting.queue);
+        drop(waiting);
+        self.wake();
+        let behind = QueuedBehind { higher_priority, same_priority };
+        Ok(QueuedRequest { queue: self.clone(), ticket, behind })
+    }
+
+    /// Learns of a request of `tenant` whose response is over.
+    pub fn answered(&self, priority: i32, tenant: &str, request: CountedRequest) {
+        match self.settings().band(priority).fairness {
+            Fairness::None | Fairness::RoundRobin => {}
+            Fairness::LeastServed { .. } | Fairness::MostTurns(_) => {
+                let key = DemandKey { priority, tenant: tenant.into() };
+                self.with(|queue| queue.answered(&key, request, clock::now()));
+            }
+        }
+    }
+
+    /// Takes no more requests: the replica stops.
+    pub fn close(&self) {
+        self.0.is_closed.store(true, Ordering::Relaxed);
+    }
+
+    pub fn metrics(&self) -> &QueueMetrics {
+        &self.0.arguments.metrics
+    }
+
+    pub fn settings(&self) -> &FlowSettings {
+        &self.0.arguments.settings
+    }
+
+    /// Has the dispatcher look at once.
+    pub(super) fn wake(&self) {
+        self.0.due.notify_one();
+    }
+
+    /// Waits until [`Self::wake`] has been called since the last call.
+    pub(super) async fn due(&self) {
+        self.0.due.notified().await;
+    }
+
+    /// Lets requests go that have room or have waited too long, and ends running ones if others need their room. False
+    /// if nothing will change before the next request.
+    pub(super) fn dispatch(&self, now: Instant) -> bool {
+        let (room, pool_is_empty) = self.room(now);
+        let mut waiting = self.lock();
+        let WaitingRequests { queue, replies, elsewhere, .. } = &mut *waiting;
+        queue.set_pool(pool_is_empty, now);
+        let expired = queue.expire(now);
+        let released = if pool_is_empty { Vec::new() } else { queue.release(room, now) };
+        let mut ended = Vec::with_capacity(expired.len() + released.len());
+        ended.extend(expired.iter().filter_map(|ticket| {
+            let end = if pool_is_empty { WaitEnd::EvictedNoEndpoints } else { WaitEnd::EvictedTtl };
+            Some((replies.remove(ticket)?, end, QueueVerdict::Expired { pool_is_empty }))
+        }));
+        ended.extend(released.iter().filter_map(|ticket| {
+            let released = ReleasedRequest::new(&self.0.released);
+            let verdict = QueueVerdict::Released(released);
+            Some((replies.remove(ticket)?, WaitEnd::Dispatched, verdict))
+        }));
+        let evicts = !pool_is_empty && self.evict(queue, elsewhere, now);
+        let is_busy = evicts || !queue.is_empty();
+        self.publish(queue);
+        drop(waiting);
+        for (WaitingReply { address, priority, arrived_at }, end, verdict) in ended {
+            let waited = now.saturating_duration_since(arrived_at);
+            self.metrics().ended(priority, end, waited);
+            address.send(verdict);
+        }
+        is_busy
+    }
+
+    /// Forgets idle tenants, and learns how many replicas the cluster has.
+    pub(super) fn tidy(&self, members: u32, now: Instant) {
+        let mut waiting = self.lock();
+        waiting.queue.tidy(now);
+        if members <= self.0.heard.load(Ordering::Relaxed).saturating_add(1) {
+            // One that still says that it leaves is gone in a moment.
+            let WaitingRequests { left, elsewhere, .. } = &mut *waiting;
+            left.retain(|start| elsewhere.get(start).is_some_and(|tallies| tallies.leaving));
+        }
+        drop(waiting);
+        self.0.members.store(members, Ordering::Relaxed);
+        self.hears(self.0.heard.load(Ordering::Relaxed));
+    }
+
+    /// Learns how many other replicas this one hears. Others may be members of the cluster, and use the pool, too.
+    pub fn hears(&self, others: u32) {
+        self.0.heard.store(others, Ordering::Relaxed);
+        let left = u32::try_from(self.lock().left.len()).unwrap_or(u32::MAX);
+        let members = self.0.members.load(Ordering::Relaxed).saturating_sub(left);
+        let heard = others.saturating_add(1);
+        let detector = &self.0.arguments.detector.plugin;
+        let is_whole = members <= heard || detector.sees_all_requests();
+        let share = if is_whole { WHOLE_SHARE } else { WHOLE_SHARE * heard / members };
+        self.0.share.store(share, Ordering::Relaxed);
+    }
+
+    /// What waits on all replicas by priority, the highest first.
+    pub fn priorities(&self, now: Instant) -> Vec<PriorityDemand> {
+        self.lock().queue.priorities(now)
+    }
+
+    /// What waits by priority and tenant, the highest priority first: here, and on all replicas. Tenants are in the order
+    /// of their names.
+    pub fn demands(&self, now: Instant) -> Vec<(DemandKey, [TenantDemand; 2])> {
+        let mut demands = self.lock().queue.demands(now);
+        demands.sort_unstable_by(|(one, _), (other, _)| {
+            other.priority.cmp(&one.priority).then_with(|| one.tenant.cmp(&other.tenant))
+        });
+        demands
+    }
+
+    /// The pool's load as a share of what it takes, by which [`Self::has_room`] decides.
+    pub fn saturation(&self, now: Instant) -> f64 {
+        let (saturation, _) =
+            self.detect(now, |detector, context, all| detector.saturation(context, all));
+        saturation / self.share()
+    }
+
+    /// What the detector finds of the whole pool, and whether that has no endpoints.
+    fn detect<T>(
+        &self,
+        now: Instant,
+        find: impl FnOnce(&dyn SaturationDetector, &PickContext<'_>, &[Candidate]) -> T,
+    ) -> (T, bool) {
+        let QueueArguments { detector, view, speeds, load_age_max, .. } = &self.0.arguments;
+        let (view, mut all, headers) = (view.load(), Candidates::default(), HeaderList::default());
+        all.find_serving(&view, None, (now, *load_age_max));
+        let context = PickContext {
+            speeds: speeds.load(),
+            ..PickContext::new(&view, (now, *load_age_max), &headers)
+        };
+        (find(&*detector.plugin, &context, all.usual()), all.usual().is_empty())
+    }
+
+    /// The pool's room, and whether it has no endpoints.
+    pub(super) fn room(&self, now: Instant) -> (PoolRoom, bool) {
+        // Before the detector looks: a request that is picked for in between then counts twice, and not never.
+        let released = [&*self.0.released, &self.0.released_elsewhere];
+        let released = released.map(|released| f64::from(released.load(Ordering::Acquire)));
+        let (mut room, is_empty) =
+            self.detect(now, |detector, context, all| detector.room(context, all));
+        room.requests_max *= self.share();
+        room.requests += released.iter().sum::<f64>();
+        (room, is_empty)
+    }
+
+    /// Requests that do not wait here.
+    pub(super) fn tallies(&self) -> QueueTallies {
+        let letting_go = self.0.released.load(Ordering::Relaxed);
+        QueueTallies {
+            letting_go,
+            evictable: self.0.running.count(),
+            leaving: self.0.is_closed.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Learns of requests that do not wait on another replica.
+    pub(super) fn hear_tallies(&self, replica: u64, tallies: QueueTallies) {
+        let mut waiting = self.lock();
+        if tallies.leaving {
+            waiting.left.insert(replica);
+        }
+        if waiting.elsewhere.insert(replica, tallies) != Some(tallies) {
+            self.sum_letting_go(&waiting);
+        }
+    }
+
+    pub(super) fn forget_tallies(&self, is_gone: impl Fn(u64) -> bool) {
+        let mut waiting = self.lock();
+        waiting.elsewhere.retain(|replica, _| !is_gone(*replica));
+        self.sum_letting_go(&waiting);
+    }
+
+    fn sum_letting_go(&self, waiting: &WaitingRequests) {
+        let all = waiting.elsewhere.values();
+        let all = all.fold(0_u32, |all, one| all.saturating_add(one.letting_go));
+        self.0.released_elsewhere.store(all, Ordering::Relaxed);
+    }
+
+    /// Changes what is known of other replicas, or reads what they are to know.
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut FlowQueue) -> T) -> T {
+        let mut waiting = self.lock();
+        let changed = change(&mut waiting.queue);
+        self.publish(&waiting.queue);
+        changed
+    }
+
+    fn share(&self) -> f64 {
+        f64::from(self.0.share.load(Ordering::Relaxed)) / f64::from(WHOLE_SHARE)
+    }
+
+    fn publish(&self, queue: &FlowQueue) {
+        let first = queue.first_priority().map_or(i64::MIN, i64::from);
+        self.0.first_priority.store(first, Ordering::Relaxed);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, WaitingRequests> {
+        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for QueuedRequest {
+    fn drop(&mut self) {
+        let mut waiting = self.queue.lock();
+        if !waiting.queue.cancel(self.ticket) {
+            return;
+        }
+        let reply = waiting.replies.remove(&self.ticket);
+        self.queue.publish(&waiting.queue);
+        drop(waiting);
+        if let Some(WaitingReply { priority, arrived_at, .. }) = reply {
+            let waited = clock::now().saturating_duration_since(arrived_at);
+            let end = if self.queue.0.is_closed.load(Ordering::Relaxed) {
+                WaitEnd::EvictedOther
+            } else {
+                WaitEnd::EvictedContextCancelled
+            };
+            self.queue.metrics().ended(priority, end, waited);
+        }
+    }
+}

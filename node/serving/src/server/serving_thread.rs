@@ -1,0 +1,69 @@
+//! What the connections of one serving thread share, with each other and with those of other threads.
+
+use std::{
+    cell::RefCell,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use convoy_http2::{Limits, budget::Budget};
+use rustls_server::ServerConfig;
+use tokio::sync::watch;
+
+use super::ServerPhase;
+use crate::{
+    extproc::{Service, ThreadContext},
+    readiness::Readiness,
+    watchdog::Heartbeat,
+};
+
+/// What all serving threads share.
+#[derive(Clone)]
+pub(super) struct SharedServer {
+    pub(super) service: Arc<Service>,
+    pub(super) tls: Option<Arc<ServerConfig>>,
+    pub(super) limits: Limits,
+    pub(super) readiness: Readiness,
+    pub(super) serves_health: bool,
+    pub(super) connection_age_max: Option<Duration>,
+    pub(super) phase: watch::Receiver<ServerPhase>,
+    /// Exchanges opened since the start.
+    pub(super) opened: Arc<AtomicU64>,
+}
+
+/// A serving thread, as its connections see it.
+pub(super) struct ServingThread {
+    pub(super) context: RefCell<ThreadContext>,
+    pub(super) readiness: Readiness,
+    pub(super) heartbeat: Heartbeat,
+    pub(super) shared: SharedServer,
+}
+
+impl ServingThread {
+    pub(super) fn new(shared: SharedServer, heartbeat: Heartbeat) -> Self {
+        let context = ThreadContext::new(Arc::clone(&shared.service), fastrand::Rng::new());
+        let readiness = shared.readiness.clone();
+        Self { context: RefCell::new(context), readiness, heartbeat, shared }
+    }
+
+    /// Counts an exchange that was opened.
+    pub(super) fn count_opened(&self) {
+        self.shared.opened.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        self.shared.limits.clone()
+    }
+
+    /// The budget for messages and answers in transit.
+    pub(super) fn transit(&self) -> Budget {
+        self.shared.service.bounds.transit().clone()
+    }
+
+    pub(super) fn serves_health(&self) -> bool {
+        self.shared.serves_health
+    }
+}

@@ -1,0 +1,355 @@
+//! A gateway and what it hears, without a socket.
+
+use std::{io::IoSlice, net::SocketAddr, sync::Arc, time::Duration};
+
+use convoy_http2::{Limits, budget::Budget};
+use convoy_picking::{
+    config::{ConfigSource, Overrides, load},
+    endpoints::{EndpointKey, InFlight, Member, PoolEndpoint, View},
+};
+use convoy_plugins::PLUGINS;
+use convoy_proto::{
+    base::{HeaderMap, HeaderValue},
+    ext_proc::{
+        HttpBody, HttpHeaders, ProcessingRequest, ProcessingResponse, processing_request::Request,
+        processing_response::Response,
+    },
+};
+use prometheus_client::registry::Registry;
+use tokio::sync::watch;
+
+use super::*;
+use crate::{
+    bounds::{self, Bounds},
+    extproc::{Behaviour, RecentPicks, ResponseObservation, Service},
+    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    published::{PublishedModels, PublishedPolicies, PublishedSpeeds, PublishedView},
+    readiness::{LifePhase, Readiness},
+    server::{ServerPhase, serving_thread::SharedServer},
+    watchdog::Heartbeat,
+};
+
+mod leaving;
+
+mod usage;
+
+/// A gateway and the connection that serves it, on this thread alone and at a time of their own.
+struct Gateway {
+    http2: Connection,
+    streams: ServedStreams,
+    readiness: Readiness,
+    now: Instant,
+    is_envoy: bool,
+}
+
+const MORE: bool = false;
+const END: bool = true;
+
+impl Gateway {
+    fn new() -> Self {
+        Self::of(service(&ConfigSource::BuiltIn))
+    }
+
+    fn of(service: Service) -> Self {
+        let thread = thread(service);
+        let readiness = thread.readiness.clone();
+        let (http2, streams) =
+            (Connection::new(thread.limits(), &Budget::default()), ServedStreams::new(thread));
+        let mut gateway = Self { http2, streams, readiness, now: clock::now(), is_envoy: true };
+        gateway.receive(greeting());
+        gateway.hears();
+        gateway
+    }
+
+    /// Opens a stream to `path`.
+    fn opens(&mut self, stream: u32, path: &str) {
+        let envoy = self.is_envoy.then_some(("x-envoy-internal", "true"));
+        self.receive(opening(stream, path, envoy));
+    }
+
+    /// Opens a stream of ext_proc, and sends request headers with a body to come.
+    fn begins(&mut self, stream: u32) {
+        self.opens(stream, std::str::from_utf8(PROCESS_PATH).unwrap());
+        self.says(stream, Request::RequestHeaders(headers(&[], MORE)));
+    }
+
+    /// Sends a whole request and receives the pick.
+    fn asks(&mut self, stream: u32) {
+        self.begins(stream);
+        self.says(stream, Request::RequestBody(body(r#"{"model":"m","prompt":"a"}"#, END)));
+        let heard = [format!("{stream} request headers"), format!("{stream} request body")];
+        assert_eq!(self.hears(), heard);
+    }
+
+    /// Sends the beginning of a response and receives its answer.
+    fn passes(&mut self, stream: u32, kind: &str) {
+        let kind = headers(&[("content-type", kind)], MORE);
+        self.says(stream, Request::ResponseHeaders(kind));
+        assert_eq!(self.hears(), [format!("{stream} response headers")]);
+    }
+
+    fn says(&mut self, stream: u32, request: Request) {
+        self.message(stream, &asked(request));
+    }
+
+    fn message(&mut self, stream: u32, message: &[u8]) {
+        self.receive(framed(stream, message));
+    }
+
+    fn receive(&mut self, bytes: Vec<u8>) {
+        self.http2.receive(bytes.into(), self.now).unwrap();
+        let until = clock::now() + Duration::from_hours(1);
+        assert!(self.streams.answer_events(&mut self.http2, self.now, until));
+        self.streams.end_left(&mut self.http2);
+    }
+
+    fn is_left(&mut self) {
+        self.streams.begin_leaving(&mut self.http2, self.now);
+        self.streams.end_left(&mut self.http2);
+    }
+
+    /// Lets time pass, with what is to be done in it.
+    fn waits(&mut self, duration: Duration) {
+        let until = self.now + duration;
+        while let Some(at) = self.streams.wake_at().filter(|at| *at <= until) {
+            self.now = at;
+            self.streams.on_time(&mut self.http2, at);
+            self.streams.end_left(&mut self.http2);
+        }
+        self.now = until;
+    }
+
+    /// What was received since the last call, a line each.
+    fn hears(&mut self) -> Vec<String> {
+        let mut bytes = Vec::new();
+        while 0 < self.http2.output_bytes() {
+            let mut slices = [IoSlice::new(&[]); 8];
+            let filled = self.http2.output_slices(&mut slices);
+            let before = bytes.len();
+            slices[..filled].iter().for_each(|slice| bytes.extend_from_slice(slice));
+            self.http2.wrote(bytes.len() - before);
+        }
+        let (mut rest, mut lines) = (&bytes[..], Vec::new());
+        while let Some((head, after)) = rest.split_first_chunk::<9>() {
+            let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+            let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
+            let (payload, after) = after.split_at(length);
+            rest = after;
+            match (head[3], head[4] & 1) {
+                (0, _) => lines.push(format!("{stream} {}", answer(&payload[5..]))),
+                (1, 1) => lines.push(format!("{stream} ended with {}", status(payload))),
+                (_, _) => {}
+            }
+        }
+        lines
+    }
+}
+
+/// A thread that serves with `service`.
+pub(in crate::server) fn thread(service: Service) -> Rc<ServingThread> {
+    let readiness = Readiness::default();
+    readiness.set(LifePhase::Serving);
+    let shared = SharedServer {
+        service: Arc::new(service),
+        tls: None,
+        limits: Limits::default(),
+        readiness,
+        serves_health: true,
+        connection_age_max: None,
+        phase: watch::channel(ServerPhase::Serving).1,
+        opened: Arc::default(),
+    };
+    Rc::new(ServingThread::new(shared, Heartbeat::default()))
+}
+
+/// What a client sends first.
+pub(in crate::server) fn greeting() -> Vec<u8> {
+    [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat()
+}
+
+/// The headers with which a stream to `path` begins.
+fn opening(stream: u32, path: &str, more: Option<(&str, &str)>) -> Vec<u8> {
+    let fields = [
+        (":method", "POST"),
+        (":scheme", "http"),
+        (":path", path),
+        ("content-type", "application/grpc"),
+        ("te", "trailers"),
+    ];
+    let mut head = Vec::new();
+    for (name, value) in fields.into_iter().chain(more) {
+        head.push(0);
+        for text in [name, value] {
+            head.push(u8::try_from(text.len()).unwrap());
+            head.extend_from_slice(text.as_bytes());
+        }
+    }
+    frame(1, 4, stream, &head)
+}
+
+/// A stream whose request is not whole yet.
+pub(in crate::server) fn half_a_request(stream: u32) -> Vec<u8> {
+    let asks = asked(Request::RequestHeaders(headers(&[], MORE)));
+    let path = std::str::from_utf8(PROCESS_PATH).unwrap();
+    [opening(stream, path, None), framed(stream, &asks)].concat()
+}
+
+fn asked(request: Request) -> Vec<u8> {
+    let asked = ProcessingRequest { request: Some(request), ..ProcessingRequest::default() };
+    asked.encode_to_vec()
+}
+
+/// One message in a frame of its own.
+fn framed(stream: u32, message: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(message.len()).unwrap().to_be_bytes();
+    frame(0, 0, stream, &[&[0][..], &length, message].concat())
+}
+
+pub(in crate::server) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+fn headers(fields: &[(&str, &str)], end_of_stream: bool) -> HttpHeaders {
+    let value = |&(key, value): &(&str, &str)| HeaderValue {
+        key: key.to_owned(),
+        raw_value: Bytes::copy_from_slice(value.as_bytes()),
+        ..HeaderValue::default()
+    };
+    let headers = Some(HeaderMap { headers: fields.iter().map(value).collect() });
+    HttpHeaders { headers, end_of_stream, ..HttpHeaders::default() }
+}
+
+fn body(text: &'static str, end_of_stream: bool) -> HttpBody {
+    HttpBody { body: Bytes::from_static(text.as_bytes()), end_of_stream, ..HttpBody::default() }
+}
+
+/// The kind of answer that `message` is, with the numbers in its metadata, or the status of a health check.
+fn answer(message: &[u8]) -> String {
+    if message.len() == 2 {
+        return if message == [8, 1] { "SERVING" } else { "NOT_SERVING" }.to_owned();
+    }
+    let answer = ProcessingResponse::decode(message).unwrap();
+    let numbers = usage::numbers(answer.dynamic_metadata.as_ref());
+    let kind = match answer.response.unwrap() {
+        Response::RequestHeaders(_) => "request headers",
+        Response::RequestBody(_) => "request body",
+        Response::RequestTrailers(_) => "request trailers",
+        Response::ResponseHeaders(_) => "response headers",
+        Response::ResponseBody(_) => "response body",
+        Response::ResponseTrailers(_) => "response trailers",
+        Response::ImmediateResponse(answer)
+            if answer.status.as_ref().is_some_and(|it| it.code == 200) =>
+        {
+            "answer"
+        }
+        Response::ImmediateResponse(_) | Response::StreamedImmediateResponse(_) => "refusal",
+    };
+    format!("{kind}{numbers}")
+}
+
+/// The `grpc-status` in a header block, whose fields are all literal.
+fn status(block: &[u8]) -> &str {
+    const NAME: &[u8] = b"grpc-status";
+    let at = block.windows(NAME.len()).position(|window| window == NAME).unwrap();
+    let value = &block[at + NAME.len()..];
+    std::str::from_utf8(&value[1..=usize::from(value[0])]).unwrap()
+}
+
+/// What serves exchanges of one endpoint.
+pub(in crate::server) fn service(configuration: &ConfigSource) -> Service {
+    let checked = load(configuration, &Overrides::default(), &PLUGINS).unwrap();
+    let mut registry = Registry::default();
+    let view = PublishedView::new();
+    let address = SocketAddr::from(([10, 0, 0, 1], 8000));
+    let endpoint = PoolEndpoint {
+        key: EndpointKey { namespace: "default".into(), name: "pod".into(), address },
+        address_text: address.to_string(),
+        metrics_host: address.to_string(),
+        labels: [].into(),
+        incarnation: None,
+        slot: 0,
+        in_flight: InFlight::default(),
+    };
+    let member = Member { endpoint: Arc::new(endpoint), ready: true, sample: None };
+    view.store(View { members: vec![member] }, true);
+    Service {
+        view,
+        speeds: PublishedSpeeds::default(),
+        config: checked,
+        prefixes: None,
+        behaviour: Behaviour {
+            load_age_max: Duration::from_secs(2),
+            observation: ResponseObservation::Full,
+            request_deadline: Duration::from_mins(1),
+            apply_subset: true,
+            emit_scores: false,
+            report_served: false,
+        },
+        bounds: Bounds::new(bounds::ConnectionLimits {
+            connections_max: 1,
+            transit_bytes_max: 1 << 20,
+            streams_max: 100,
+            body_bytes_max: 1 << 20,
+            bodies_bytes_max: 1 << 20,
+        }),
+        streams: StreamMetrics::register(&mut registry),
+        picks: PickMetrics::register(&mut registry),
+        policies: PublishedPolicies::default(),
+        queue: None,
+        tenants: None,
+        models: None,
+        recent_picks: RecentPicks::default(),
+        traces: None,
+        requests: RequestMetrics::register(&mut registry),
+    }
+}
+
+const EVENTS: &str = "text/event-stream";
+
+#[test]
+fn health_is_answered_while_streams_are_left() {
+    let mut gateway = Gateway::new();
+    gateway.opens(1, std::str::from_utf8(HEALTH_CHECK_PATH).unwrap());
+    gateway.message(1, &[]);
+    assert_eq!(gateway.hears(), ["1 SERVING", "1 ended with 0"]);
+    gateway.readiness.set(LifePhase::Draining);
+    gateway.opens(3, std::str::from_utf8(HEALTH_CHECK_PATH).unwrap());
+    gateway.is_left();
+    gateway.waits(Duration::from_secs(5));
+    gateway.message(3, &[]);
+    assert_eq!(gateway.hears(), ["3 NOT_SERVING", "3 ended with 0"]);
+}
+
+#[test]
+fn a_client_that_asks_for_the_models_is_answered_here_if_a_plugin_says_so() {
+    let asks = |models: Option<PublishedModels>, path| {
+        let mut gateway = Gateway::of(Service { models, ..service(&ConfigSource::BuiltIn) });
+        gateway.opens(1, std::str::from_utf8(PROCESS_PATH).unwrap());
+        let get = headers(&[(":method", "GET"), (":path", path)], END);
+        gateway.says(1, Request::RequestHeaders(get));
+        gateway.hears().first().cloned().unwrap_or_default()
+    };
+    assert_eq!(asks(None, "/v1/models"), "1 request headers");
+    let models = PublishedModels::default();
+    assert_eq!(asks(Some(models.clone()), "/v1/models"), "1 refusal");
+    models.store([&[][..]].into_iter());
+    assert_eq!(asks(Some(models.clone()), "/v1/models/?limit=2"), "1 answer");
+    assert_eq!(asks(Some(models), "/v1/models/m"), "1 request headers");
+}
+
+/// As NGINX Gateway Fabric does, which never tells of a response.
+#[test]
+fn a_request_counts_as_sent_when_its_gateway_says_no_more() {
+    let sent = |is_envoy| {
+        let service = service(&ConfigSource::BuiltIn);
+        let endpoint = Arc::clone(&service.view.load().members[0].endpoint);
+        let mut gateway = Gateway { is_envoy, ..Gateway::of(service) };
+        gateway.asks(1);
+        gateway.receive(frame(0, 1, 1, &[]));
+        assert_eq!(gateway.hears(), ["1 ended with 0"]);
+        assert_eq!(endpoint.in_flight.requests(), 0);
+        endpoint.in_flight.own().under_way().requests
+    };
+    assert_eq!((sent(true), sent(false)), (0, 1));
+}

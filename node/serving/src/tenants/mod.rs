@@ -1,0 +1,21 @@
+//! Limits of tenants: requests and tokens a minute, and at once, over all replicas.
+//!
+//! Every replica has an account for each active tenant, and decides from it alone, without a lock. What it charges is gossiped,
+//! and the others charge the same. So a tenant exceeds a limit by no more than it sends within one round of gossip.
+
+mod gossiped;
+
+pub use gossiped::{GossipedTenants, UntoldCharges};
+
+mod accounts;
+
+pub use accounts::{TenantAccounts, TenantCharge};
+
+mod refusal;
+
+pub use refusal::{TenantBalance, TenantRefusal};
+
+mod meter;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,28 @@
+//! Supervision of actors: parents restart their children, and intakes reach a child across its restarts.
+
+mod supervisor;
+
+mod children;
+
+mod child_spec;
+
+mod child_table;
+
+mod policy;
+
+mod task;
+
+mod rewire;
+
+mod call;
+
+mod metrics;
+
+pub use call::{CallError, call};
+pub use child_spec::ChildSpec;
+pub use children::{Children, GaveUp};
+pub use metrics::ActorMetrics;
+pub use policy::Policy;
+pub use rewire::rewire;
+pub use supervisor::{Arguments, Msg, Supervisor};
+pub use task::OwnedTask;

@@ -1,0 +1,94 @@
+//! Connects intakes with the actors behind them.
+
+use convoy_system::intake::{Admitted, Intake};
+use ractor::{ActorRef, Message};
+
+/// Sends the later messages of `intake` to `successor`. A parent calls this after every start.
+pub fn rewire<T, M>(intake: &Intake<T>, successor: ActorRef<M>)
+where
+    T: Send + 'static,
+    M: Message + From<Admitted<T>>,
+{
+    intake.deliver_by(move |admitted| successor.cast(admitted.into()).is_ok());
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+
+    use convoy_system::intake::IntakeRefused;
+    use ractor::{Actor, ActorProcessingErr};
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    /// Reports each message, one per permit of `gate`.
+    struct Reporter {
+        heard: mpsc::Sender<u32>,
+        gate: Arc<Semaphore>,
+    }
+
+    impl Actor for Reporter {
+        type Msg = Admitted<u32>;
+        type State = ();
+        type Arguments = ();
+
+        async fn pre_start(
+            &self,
+            _myself: ActorRef<Self::Msg>,
+            (): (),
+        ) -> Result<(), ActorProcessingErr> {
+            Ok(())
+        }
+
+        async fn handle(
+            &self,
+            _myself: ActorRef<Self::Msg>,
+            message: Self::Msg,
+            (): &mut (),
+        ) -> Result<(), ActorProcessingErr> {
+            self.gate.acquire().await?.forget();
+            self.heard.send(message.body)?;
+            Ok(())
+        }
+    }
+
+    async fn reporter(gate: &Arc<Semaphore>) -> (ActorRef<Admitted<u32>>, mpsc::Receiver<u32>) {
+        let (heard, reports) = mpsc::channel();
+        let reporter = Reporter { heard, gate: Arc::clone(gate) };
+        (Actor::spawn(None, reporter, ()).await.unwrap().0, reports)
+    }
+
+    #[tokio::test]
+    async fn accepts_as_many_as_fit_and_returns_the_rest() {
+        let gate = Arc::new(Semaphore::new(0));
+        let (actor, reports) = reporter(&gate).await;
+        let intake = Intake::new(4);
+        rewire(&intake, actor.clone());
+        let refused: Vec<_> = (0..10).filter_map(|n| intake.offer(n).err()).collect();
+        assert_eq!(refused, (4..10).map(IntakeRefused::Full).collect::<Vec<_>>());
+        gate.add_permits(100);
+        while intake.offer(10).is_err() {
+            tokio::task::yield_now().await;
+        }
+        actor.drain_and_wait(None).await.unwrap();
+        assert_eq!(reports.try_iter().collect::<Vec<_>>(), [0, 1, 2, 3, 10]);
+    }
+
+    #[tokio::test]
+    async fn a_sender_from_before_a_restart_reaches_the_successor() {
+        let gate = Arc::new(Semaphore::new(100));
+        let intake = Intake::new(1);
+        let sender = intake.clone();
+        assert_eq!(sender.offer(0), Err(IntakeRefused::Stopped));
+        let (first, _) = reporter(&gate).await;
+        rewire(&intake, first.clone());
+        first.kill_and_wait(None).await.unwrap();
+        assert_eq!(sender.offer(1), Err(IntakeRefused::Stopped));
+        let (second, reports) = reporter(&gate).await;
+        rewire(&intake, second.clone());
+        assert_eq!(sender.offer(2), Ok(()));
+        second.drain_and_wait(None).await.unwrap();
+        assert_eq!(reports.try_iter().collect::<Vec<_>>(), [2]);
+    }
+}
