@@ -22,15 +22,7 @@ pub mod policies;
 
 pub mod objects;
 
-mod state;
-
-mod updates;
-
 mod watch;
-
-mod answers;
-
-mod backoff;
 
 #[cfg(test)]
 mod tests;

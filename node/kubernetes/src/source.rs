@@ -1,23 +1,23 @@
 //! The source: follows every kind that matters to one pool and tells what changed.
 
-use std::future::pending;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+};
 
+use convoy_picking::{endpoints::PoolEvent, policies::Policies};
 use futures_util::future::join_all;
 use kube::Client;
 use tokio::sync::{mpsc, watch};
 
 use crate::{
-    objects::{InferencePool, Kind, Pod},
-    policies::{POLICY_KINDS, PolicyObject},
-    state::State,
-    updates::Heard,
-    watch::{Listener, Watched, follow},
+    objects::{InferencePool, Kind, KindGroup, Pod},
+    policies::{POLICY_KINDS, PolicyIndex, PolicyObject},
+    pool::PoolIndex,
+    watch::{Listener, Update, Watched, follow},
 };
-pub use crate::{
-    policies::PoolIdentity,
-    updates::{PodChoice, SourceSettings, WatchUpdate},
-    watch::WatchFailure,
-};
+
+pub use crate::{policies::PoolIdentity, watch::WatchFailure};
 
 /// Updates that may wait to be worked off; watches wait beyond them.
 const UPDATES_WAITING_MAX: usize = 256;
@@ -81,6 +81,205 @@ async fn follow_pods(
         tokio::select! {
             () = followed => {}
             changed = selector.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// What is followed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceSettings {
+    pub namespace: String,
+    pub endpoints: PodChoice,
+}
+
+/// Where it stands which pods serve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PodChoice {
+    /// In an `InferencePool`. Objectives and rewrites that name it are followed, too.
+    Pool(PoolIdentity),
+    /// In the settings: there is no pool object, and so no objective or rewrite.
+    Selector {
+        /// Any label selector that the API server understands.
+        labels: String,
+        ports: Vec<u16>,
+    },
+}
+
+/// What the source tells.
+#[derive(Clone, Debug, PartialEq)]
+pub enum WatchUpdate {
+    Pool(PoolEvent),
+    Policies(Policies),
+    /// The pool and its pods have been read.
+    Synced,
+    /// The pool does not exist, or no longer does.
+    PoolMissing,
+    /// Nothing is heard of this kind. What was known of it stays in force.
+    Failing {
+        kind: Kind,
+        failure: WatchFailure,
+    },
+    /// This kind is heard of again.
+    Recovered(Kind),
+}
+
+/// What the watches hand to the one that keeps the state.
+#[derive(Debug)]
+enum Heard {
+    Pool(Kind, Update<InferencePool>),
+    Pods(Update<Pod>),
+    Policy(Kind, Update<PolicyObject>),
+}
+
+/// Everything known, and who is told of it.
+struct State<T> {
+    pool: PoolIndex,
+    policies: PolicyIndex,
+    /// `None` until they were told.
+    in_force: Option<Policies>,
+    /// The kinds whose objects nobody has answered for yet. Until all are, what was in force before goes on.
+    policies_awaited: BTreeSet<Kind>,
+    /// The labels by which pods are followed.
+    selector: watch::Sender<Option<String>>,
+    /// Whether pods were listed since the pool last selected others.
+    pods_listed: bool,
+    synced: bool,
+    missing_told: bool,
+    failing: BTreeMap<Kind, WatchFailure>,
+    tell: T,
+}
+
+impl<T: FnMut(WatchUpdate)> State<T> {
+    fn new(settings: &SourceSettings, selector: watch::Sender<Option<String>>, tell: T) -> Self {
+        let mut pool = PoolIndex::new(settings.namespace.clone());
+        let identity = match &settings.endpoints {
+            PodChoice::Pool(identity) => identity.clone(),
+            PodChoice::Selector { labels, ports } => {
+                // The server selects. No pod is known yet, so the event says nothing.
+                let selected = InferencePool { ports: ports.clone(), ..InferencePool::default() };
+                let _ = pool.set_pool(Some(selected));
+                selector.send_replace(Some(labels.clone()));
+                PoolIdentity { group: KindGroup::Networking, name: String::new() }
+            }
+        };
+        Self {
+            pool,
+            policies: PolicyIndex::new(identity),
+            in_force: None,
+            policies_awaited: POLICY_KINDS.into(),
+            selector,
+            pods_listed: false,
+            synced: false,
+            missing_told: false,
+            failing: BTreeMap::new(),
+            tell,
+        }
+    }
+
+    /// Takes in what a watch heard, and tells what follows from it.
+    fn on(&mut self, heard: Heard) {
+        match heard {
+            Heard::Pool(kind, update) => self.on_pool(kind, update),
+            Heard::Pods(update) => self.on_pods(update),
+            Heard::Policy(kind, update) => self.on_policy(kind, update),
+        }
+    }
+
+    fn on_pool(&mut self, kind: Kind, update: Update<InferencePool>) {
+        let pool = match update {
+            Update::Failed(failure) => return self.on_failure(kind, failure),
+            Update::Watching => return self.on_watching(kind),
+            Update::Listed(pools) => pools.into_iter().next(),
+            Update::Applied(pool) => Some(pool),
+            Update::Deleted(_) => None,
+        };
+        if pool.is_none() && !std::mem::replace(&mut self.missing_told, true) {
+            (self.tell)(WatchUpdate::PoolMissing);
+        }
+        if pool.is_some() {
+            self.missing_told = false;
+        }
+        self.policies.set_pool(pool.as_ref());
+        let selector = pool.as_ref().map(InferencePool::label_selector);
+        if let Some(event) = self.pool.set_pool(pool) {
+            (self.tell)(WatchUpdate::Pool(event));
+        }
+        let changes = |known: &mut Option<String>| {
+            let changes = selector.is_some() && *known != selector;
+            if changes {
+                known.clone_from(&selector);
+            }
+            changes
+        };
+        if self.selector.send_if_modified(changes) {
+            self.pods_listed = false;
+        }
+        self.publish_policies();
+        self.check_synced();
+    }
+
+    fn on_pods(&mut self, update: Update<Pod>) {
+        let events = match update {
+            Update::Failed(failure) => return self.on_failure(Kind::Pod, failure),
+            Update::Watching => return self.on_watching(Kind::Pod),
+            Update::Listed(pods) => {
+                self.pods_listed = true;
+                vec![self.pool.set_pods(pods)]
+            }
+            Update::Applied(pod) => self.pool.apply(pod),
+            Update::Deleted(name) => self.pool.delete(&name),
+        };
+        for event in events {
+            (self.tell)(WatchUpdate::Pool(event));
+        }
+        self.check_synced();
+    }
+
+    fn on_policy(&mut self, kind: Kind, update: Update<PolicyObject>) {
+        self.policies_awaited.remove(&kind);
+        match update {
+            Update::Failed(failure) => {
+                self.on_failure(kind, failure);
+                return self.publish_policies();
+            }
+            Update::Watching => return self.on_watching(kind),
+            Update::Listed(objects) => self.policies.set(kind, objects),
+            Update::Applied(object) => self.policies.apply(kind, object),
+            Update::Deleted(name) => self.policies.delete(kind, &name),
+        }
+        self.publish_policies();
+    }
+
+    fn publish_policies(&mut self) {
+        if !self.policies_awaited.is_empty() {
+            return;
+        }
+        let policies = self.policies.policies();
+        if self.in_force.as_ref() != Some(&policies) {
+            self.in_force = Some(policies.clone());
+            (self.tell)(WatchUpdate::Policies(policies));
+        }
+    }
+
+    fn check_synced(&mut self) {
+        if !self.synced && self.pods_listed && self.pool.pool().is_some() {
+            self.synced = true;
+            (self.tell)(WatchUpdate::Synced);
+        }
+    }
+
+    /// Tells of a failure once, until it is another one.
+    fn on_failure(&mut self, kind: Kind, failure: WatchFailure) {
+        let known = self.failing.insert(kind, failure.clone());
+        if known.is_none_or(|known| known.code != failure.code) {
+            (self.tell)(WatchUpdate::Failing { kind, failure });
+        }
+    }
+
+    /// A list alone does not show that the server tells of changes.
+    fn on_watching(&mut self, kind: Kind) {
+        if self.failing.remove(&kind).is_some() {
+            (self.tell)(WatchUpdate::Recovered(kind));
         }
     }
 }

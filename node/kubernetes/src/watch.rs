@@ -5,20 +5,26 @@
 //! a fresh list instead of the same question for ever; what goes wrong is told once, and what is refused is asked for
 //! less and less often.
 
-use std::{collections::BTreeMap, mem, pin::pin, time::Duration};
+use std::{
+    collections::BTreeMap,
+    mem,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::StreamExt as _;
-use kube::{Api, Client, runtime::watcher};
+use http::{Request, Response, header::RETRY_AFTER};
+use kube::{Api, Client, client::Body, runtime::watcher};
 use tokio::{
-    sync::mpsc,
+    sync::{Notify, mpsc},
     time::{sleep, timeout},
 };
 
-use crate::{
-    answers::Answers,
-    backoff::ApiBackoff,
-    objects::{ApiObject, Kind, Unreadable},
-};
+use crate::objects::{ApiObject, Kind, Unreadable};
 
 /// How long one watch lasts, in seconds. The next one shows whether the server still answers: a watch of what does not
 /// change is as silent as one whose server is gone. A connection that is dead is noticed 5 seconds after that.
@@ -220,5 +226,107 @@ impl<T> WatchEvents<T> {
                 None
             }
         }
+    }
+}
+
+/// For the beginning of an answer. kube waits for ever for that of a list.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, thiserror::Error)]
+#[error("the API server gave no answer within {ANSWER_TIMEOUT:?}")]
+struct Silence;
+
+/// What the answers to one client said.
+#[derive(Debug, Default)]
+struct Answers {
+    watching: Notify,
+    /// In seconds, of the last answer.
+    retry_after: AtomicU64,
+}
+
+impl Answers {
+    /// A client whose answers are noted here. It fails if there is none in time.
+    fn of(client: &Client) -> (Client, Arc<Self>) {
+        let answers = Arc::new(Self::default());
+        let (inner, noted) = (client.clone(), Arc::clone(&answers));
+        let service = tower::service_fn(move |request: Request<Body>| {
+            let (client, answers) = (inner.clone(), Arc::clone(&noted));
+            async move {
+                let is_watch = request.uri().query().is_some_and(|query| query.contains("watch="));
+                let answer = timeout(ANSWER_TIMEOUT, client.send(request)).await;
+                let answer = answer.map_err(|_elapsed| tower::BoxError::from(Silence))??;
+                answers.note(is_watch, &answer);
+                Ok::<_, tower::BoxError>(answer)
+            }
+        });
+        (Client::new(service, client.default_namespace()), answers)
+    }
+
+    fn note(&self, is_watch: bool, answer: &Response<Body>) {
+        let seconds = answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let seconds = seconds.and_then(|seconds| seconds.trim().parse().ok()).unwrap_or(0);
+        self.retry_after.store(seconds, Ordering::Relaxed);
+        if is_watch && answer.status().is_success() {
+            self.watching.notify_one();
+        }
+    }
+
+    /// Returns when the server has accepted a watch since the last call.
+    async fn watching(&self) {
+        self.watching.notified().await;
+    }
+
+    /// How long the server wants to be left alone, if the last answer said so.
+    fn retry_after(&self) -> Duration {
+        Duration::from_secs(self.retry_after.swap(0, Ordering::Relaxed))
+    }
+}
+
+/// Before the first repetition.
+const FIRST: Duration = Duration::from_secs(1);
+
+/// Between repetitions while the server is away, for what picks need. It may return at any moment.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+
+/// Between repetitions of what is denied or not defined: somebody has to change that. A right that is granted soon after
+/// the start has effect as soon again.
+const REFUSED_MAX: Duration = Duration::from_mins(5);
+
+/// The longest time that a server may ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_mins(10);
+
+/// Each delay is up to this share longer or shorter, so that replicas do not ask together.
+const JITTER: f64 = 0.2;
+
+/// Delays that double with each failure.
+#[derive(Debug)]
+struct ApiBackoff {
+    kind: Kind,
+    next: Duration,
+    random: fastrand::Rng,
+}
+
+impl ApiBackoff {
+    fn new(kind: Kind, random: fastrand::Rng) -> Self {
+        Self { kind, next: FIRST, random }
+    }
+
+    /// The time to wait after a failure, which lasts until somebody changes something if it is a refusal. It is no shorter
+    /// than `retry_after`, for which the server asked.
+    fn delay(&mut self, is_refusal: bool, retry_after: Duration) -> Duration {
+        let may_end_soon = self.kind.is_required() && !is_refusal;
+        // These are versions of one resource, which is asked for no more often than others.
+        let is_one_of_two = matches!(self.kind, Kind::ObjectiveV1 | Kind::ObjectiveV1Alpha2);
+        let refused_max = if is_one_of_two { 2 * REFUSED_MAX } else { REFUSED_MAX };
+        let delay = self.next.min(if may_end_soon { OUTAGE_MAX } else { refused_max });
+        self.next = delay.saturating_mul(2);
+        let jitter = JITTER * self.random.f64();
+        let delay = delay.mul_f64(1.0 - JITTER + 2.0 * jitter);
+        delay.max(retry_after.min(RETRY_AFTER_MAX).mul_f64(1.0 + jitter))
+    }
+
+    /// Begins anew, since the server does what it is asked for.
+    fn reset(&mut self) {
+        self.next = FIRST;
     }
 }

@@ -21,7 +21,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{
     Sources,
     attention::{Problem, entries, kinds},
-    look::{ClusterLook, LOOK_TOPIC, ReplicaLook},
+    gather::{ClusterLook, LOOK_TOPIC, ReplicaLook},
     traffic::{EndpointTrafficMetrics, LOOK_INTERVAL, TrafficJudge, TrafficSums, TrafficWindow},
 };
 

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use convoy_picking::endpoints::{EndpointTrouble, Member};
 use convoy_proto::admin::{
@@ -25,13 +26,13 @@ use convoy_serving::{
     readiness::{LifePhase, Readiness},
 };
 use convoy_system::version;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    attention::{Problem, entries, problems},
+    Sources,
+    attention::{Facts, Problem, entries, problems},
     history::History,
-    look::{LOOK_TOPIC, PublishedLook},
-    traffic::TrafficFindings,
+    traffic::{TrafficFindings, TrafficWindow},
 };
 use crate::{
     pool::{SourceMetrics, set_aside},
@@ -324,4 +325,73 @@ fn member(status: &StatusReport) -> MemberStatus {
 
 fn hexadecimal(digest: MachineDigest) -> String {
     format!("{:016x}", digest.0)
+}
+
+impl Sources {
+    fn facts(&self, status: &StatusReport, siblings: usize, now: Instant) -> Facts {
+        let (view, published) = (self.log.view(), self.log.published());
+        let silent = view.silent.iter().map(|one| (one.address.to_string(), one.why.clone()));
+        let refusals = self.log.links().map(|links| links.refusals(now));
+        let scrapes = &self.limits.scrapes;
+        let age_max_ms = self.service.behaviour.load_age_max.as_millis();
+        let look = self.look.0.load();
+        let troubled = status.endpoints.iter().filter(|endpoint| endpoint.problem.is_some());
+        let of_endpoints = troubled.filter_map(|one| look.traffic.of_endpoints.get(&one.address));
+        let (all, others) = (look.replicas.iter(), look.replicas.iter().skip(1));
+        Facts {
+            siblings,
+            late_loads_ms: age_max_ms..4 * age_max_ms,
+            was_whole: 0 < look.grace_looks,
+            silent: silent.collect(),
+            refusals: refusals.unwrap_or_default(),
+            ignored: view.ignored.clone(),
+            is_stopped: published.is_some_and(|published| published.stopped.is_some()),
+            unheard: self.listing.unheard(),
+            objectives: self.unknown_objectives(),
+            scrapes_max: scrapes.take_turns().then(|| scrapes.connections_max()),
+            merged: self.service.requests.merged(),
+            of_traffic: of_endpoints.chain(&look.traffic.of_gateways).cloned().collect(),
+            log_troubles: others
+                .filter_map(|one| Some((one.name.clone(), one.log_trouble.clone()?)))
+                .collect(),
+            configurations: all
+                .filter_map(|one| Some((one.name.clone(), one.configuration?)))
+                .collect(),
+        }
+    }
+
+    /// The models that the configuration gives an objective that does not exist, each with that objective's name.
+    fn unknown_objectives(&self) -> Vec<(String, String)> {
+        let policies = self.service.policies.load();
+        let named = self.service.config.model_objectives.iter();
+        let unknown = named.filter(|(_, objective)| !policies.has_objective(objective));
+        unknown.map(|(model, objective)| (model.clone(), objective.clone())).collect()
+    }
+}
+
+/// The topic under which replicas ask each other for their [`ReplicaLook`].
+pub(super) const LOOK_TOPIC: &[u8] = b"/look";
+
+/// The last look. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct PublishedLook(pub(super) Arc<ArcSwap<ClusterLook>>);
+
+#[derive(Debug, Default)]
+pub(super) struct ClusterLook {
+    /// This replica first, then those that answered; empty before the first look.
+    pub(super) replicas: Vec<ReplicaLook>,
+    pub(super) traffic: TrafficFindings,
+    /// Looks until a missing leader or replica is a problem; 0 if the cluster has not been whole lately.
+    pub(super) grace_looks: u8,
+}
+
+/// What one replica knows, and the others cannot see.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ReplicaLook {
+    pub(super) name: String,
+    /// The digest of its configuration.
+    pub(super) configuration: Option<u64>,
+    pub(super) log_trouble: Option<String>,
+    pub(super) window: TrafficWindow,
 }

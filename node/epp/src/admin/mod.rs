@@ -7,11 +7,7 @@ mod port;
 
 pub use port::port;
 
-mod routes;
-
 mod gather;
-
-mod facts;
 
 mod bounds;
 
@@ -19,15 +15,11 @@ mod attention;
 
 mod traffic;
 
-mod look;
-
-pub use look::PublishedLook;
+pub use gather::PublishedLook;
 
 mod attention_watcher;
 
 pub use attention_watcher::watcher;
-
-mod why;
 
 pub use gather::{ProcessLimits, Sources};
 

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, slice::Iter, sync::Arc, time::Instant};
 
-use convoy_picking::scheduling::{NOISE, Profile, Weighted};
+use convoy_picking::scheduling::{NOISE, Profile, Weighted, score_min};
 use convoy_proto::admin::{CandidateReport, PickReport, PicksReport, ScorerReport, StageReport};
 use convoy_serving::extproc::{Considered, PickOutcome, RecentPick};
 
-use super::{gather::Sources, why::why};
+use super::gather::Sources;
 
 impl Sources {
     /// The report of `picks`, and of those in the reports of `others`.
@@ -98,5 +98,123 @@ fn candidate(
         kv_used: seen.kv_used_ratio,
         in_flight: seen.in_flight_requests,
         cost: seen.cost,
+    }
+}
+
+/// Scores that differ by less count as equal: sums of fractions are not exact.
+const ROUNDING_ERROR_MAX: f32 = 1e-5;
+
+/// `candidates` begins with the picked endpoint, followed by the best of the others. Scores within the fraction `noise` of
+/// the best are equally good.
+fn why(candidates: &[CandidateReport], scorers: &[ScorerReport], noise: f64) -> String {
+    let [picked, others @ ..] = candidates else {
+        return "no endpoint was left to be scored".to_owned();
+    };
+    let Some(next) = others.first() else {
+        return "it was the only candidate".to_owned();
+    };
+    // Pickers choose randomly among equals, spread requests on purpose, or agree on a new prompt with other replicas.
+    let ahead = picked.score - next.score;
+    if ahead.abs() < ROUNDING_ERROR_MAX {
+        let equals =
+            |other: &&CandidateReport| (picked.score - other.score).abs() < ROUNDING_ERROR_MAX;
+        let equals: Vec<_> = others.iter().filter(equals).collect();
+        return format!("the picker's choice, as good as {}", named(&equals));
+    }
+    let best = if ahead < 0.0 { next } else { picked };
+    let least = score_min(best.score.into(), noise);
+    let is_alike = |one: &&CandidateReport| {
+        least <= one.score.into() && best.matched_blocks <= one.matched_blocks
+    };
+    let alike: Vec<_> = others.iter().filter(is_alike).collect();
+    if is_alike(&picked) && !alike.is_empty() {
+        return format!("the picker's choice, about as good as {}", named(&alike));
+    }
+    if ahead < 0.0 {
+        let behind = -ahead;
+        return format!("the picker's choice, though {} scored {behind:.2} more", next.endpoint);
+    }
+    let lead = |scorer: &ScorerReport| {
+        let score = |of: &CandidateReport| of.scores.get(&scorer.name).copied().unwrap_or(0.0);
+        f64::from(score(picked) - score(next)) * scorer.weight
+    };
+    let most = scorers.iter().max_by(|a, b| lead(a).total_cmp(&lead(b)));
+    let most = most.map_or("", |scorer| &scorer.name);
+    format!("{ahead:.2} ahead of {}, most of it by {most}", next.endpoint)
+}
+
+/// Names one endpoint by its address, several by their number.
+fn named(others: &[&CandidateReport]) -> String {
+    match others {
+        [other] => other.endpoint.to_string(),
+        others => format!("{} others", others.len()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use convoy_picking::scheduling::NOISE;
+
+    use super::*;
+
+    /// Rows are the scores of `queue`, with weight 2, and `prefix`, with weight 3; an endpoint with a prefix score
+    /// holds a block.
+    #[track_caller]
+    fn check(rows: &[(f32, f32)], expected: &str) {
+        let scorer = |(name, weight): (&str, f64)| ScorerReport { name: name.to_owned(), weight };
+        let candidate = |(number, &(queue, prefix)): (u8, &(f32, f32))| CandidateReport {
+            endpoint: SocketAddr::from(([10, 0, 0, number], 80)),
+            score: 2.0 * queue + 3.0 * prefix,
+            scores: [("queue".to_owned(), queue), ("prefix".to_owned(), prefix)].into(),
+            matched_blocks: u32::from(0.0 < prefix),
+            waiting: None,
+            running: None,
+            kv_used: None,
+            in_flight: 0,
+            cost: None,
+        };
+        let candidates: Vec<_> = (1..).zip(rows).map(candidate).collect();
+        let scorers = [("queue", 2.0), ("prefix", 3.0)].map(scorer);
+        assert_eq!(why(&candidates, &scorers, NOISE), expected);
+    }
+
+    #[test]
+    fn the_scorer_that_made_most_of_the_difference_is_named() {
+        check(&[(0.0, 1.0), (1.0, 0.0)], "1.00 ahead of 10.0.0.2:80, most of it by prefix");
+        check(&[(1.0, 0.5), (0.5, 0.5)], "1.00 ahead of 10.0.0.2:80, most of it by queue");
+    }
+
+    #[test]
+    fn the_picker_decides_where_scores_do_not() {
+        check(&[(0.1, 0.2), (0.1, 0.2)], "the picker's choice, as good as 10.0.0.2:80");
+        check(&[(0.1, 0.2), (0.1, 0.2), (0.1, 0.2)], "the picker's choice, as good as 2 others");
+        check(
+            &[(0.0, 0.0), (0.5, 0.0)],
+            "the picker's choice, though 10.0.0.2:80 scored 1.00 more",
+        );
+    }
+
+    #[test]
+    fn among_those_about_as_good_the_picker_decided() {
+        let one = "the picker's choice, about as good as 10.0.0.2:80";
+        check(&[(0.50, 0.2), (0.49, 0.2)], one);
+        check(&[(0.49, 0.2), (0.50, 0.2)], one);
+        check(
+            &[(0.50, 0.2), (0.49, 0.2), (0.49, 0.2), (0.1, 0.2)],
+            &one.replace("10.0.0.2:80", "2 others"),
+        );
+    }
+
+    #[test]
+    fn an_endpoint_that_holds_less_of_the_prompt_is_not_as_good() {
+        check(&[(0.0, 0.5), (0.745, 0.0)], "0.01 ahead of 10.0.0.2:80, most of it by prefix");
+    }
+
+    #[test]
+    fn without_a_choice_there_is_no_reason() {
+        check(&[(0.1, 0.2)], "it was the only candidate");
+        check(&[], "no endpoint was left to be scored");
     }
 }

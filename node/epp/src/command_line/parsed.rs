@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use convoy_picking::settings::Scheme;
+use convoy_replication::cluster::Waits;
 use convoy_serving::{extproc::ResponseObservation, server::tls::OldestVersion};
 
 use crate::{
@@ -104,10 +105,6 @@ impl Default for LeaseFlags {
         Self { name: String::new(), duration, renew_deadline, retry_period }
     }
 }
-
-mod cluster;
-
-pub(super) use cluster::ClusterFlags;
 
 /// The oldest TLS version by its name in Go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -220,6 +217,50 @@ impl Default for ParsedFlags {
             transit_bytes_max: 1024 * MIB,
             request_deadline: Duration::from_mins(1),
             connection_age_max: Duration::ZERO,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct ClusterFlags {
+    pub(super) replica_name: String,
+    pub(super) peers: String,
+    pub(super) size: u32,
+    pub(super) listen: String,
+    pub(super) advertise: String,
+    pub(super) cert: String,
+    pub(super) key: String,
+    pub(super) ca: String,
+    pub(super) insecure: bool,
+    pub(super) secret_file: String,
+    pub(super) index_memory_max: u64,
+    pub(super) data_dir: String,
+    pub(super) batch_delay: Duration,
+    pub(super) ready_after: Duration,
+    pub(super) reform_after: Duration,
+    pub(super) remove_after: Duration,
+}
+
+impl Default for ClusterFlags {
+    fn default() -> Self {
+        let waits = Waits::default();
+        Self {
+            replica_name: String::new(),
+            peers: String::new(),
+            size: 0,
+            listen: "[::]:9010".to_owned(),
+            advertise: String::new(),
+            cert: String::new(),
+            key: String::new(),
+            ca: String::new(),
+            insecure: false,
+            secret_file: String::new(),
+            index_memory_max: 1 << 30,
+            data_dir: "/var/lib/convoy".to_owned(),
+            batch_delay: waits.batch,
+            ready_after: waits.ready,
+            reform_after: waits.reform,
+            remove_after: waits.remove,
         }
     }
 }

@@ -1,7 +1,139 @@
-//! The small ports beside that of ext_proc.
+//! A port beside that of `ext_proc`, with few clients and short requests.
+//!
+//! Owns: the connections of the port, in the order of their opening.
+//! Receives: nothing.
+//! Publishes: nothing.
+//! Restarts: on the same listener, which stays bound; connections are lost.
+//!
+//! At the bound on connections, the oldest is closed for the next one: one client cannot exhaust the port.
 
-mod port;
+use std::{collections::VecDeque, fmt, pin::Pin, sync::Arc};
+
+use convoy_serving::accept::Acceptor;
+use convoy_supervision::{ChildSpec, Policy};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    task::{AbortHandle, JoinSet},
+};
+
 mod timeout_stream;
 
-pub use port::{Port, ServeConnection, ServedConnection, child};
 pub use timeout_stream::TimeoutStream;
+
+/// Serves one connection to its end.
+pub type ServeConnection = Arc<dyn Fn(TimeoutStream<TcpStream>) -> ServedConnection + Send + Sync>;
+
+/// A connection being served.
+pub type ServedConnection = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// A port and how its connections are served.
+#[derive(Clone)]
+pub struct Port {
+    /// The name for supervision and the log.
+    pub name: &'static str,
+    pub listener: Arc<TcpListener>,
+    pub connections_max: usize,
+    pub serve: ServeConnection,
+}
+
+impl fmt::Debug for Port {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Port").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// The port as a supervisor's child.
+pub fn child(port: Port) -> ChildSpec {
+    ChildSpec::worker(port.name, Policy::ESSENTIAL, move || serve(port.clone()))
+}
+
+async fn serve(port: Port) {
+    let mut acceptor = Acceptor::new(port.name, port.listener);
+    let mut connections = JoinSet::new();
+    let mut open: VecDeque<AbortHandle> = VecDeque::new();
+    loop {
+        let Ok(socket) = acceptor.next().await else { continue };
+        while connections.try_join_next().is_some() {}
+        open.retain(|connection| !connection.is_finished());
+        if port.connections_max <= open.len()
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
+        open.push_back(connections.spawn((port.serve)(TimeoutStream::new(socket))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use convoy_serving::accept::bind;
+    use convoy_supervision::Supervisor;
+    use ractor::{Actor, ActorRef};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    /// A port that echoes every byte, under a supervisor.
+    async fn echo(connections_max: usize) -> (SocketAddr, ActorRef<convoy_supervision::Msg>) {
+        let listener = Arc::new(bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap());
+        let address = listener.local_addr().unwrap();
+        let serve: ServeConnection = Arc::new(|mut socket| {
+            Box::pin(async move {
+                while let Ok(byte) = socket.read_u8().await {
+                    assert_ne!(byte, b'!', "a fault of one connection");
+                    let _ = socket.write_u8(byte).await;
+                }
+            })
+        });
+        let port = Port { name: "echo", listener, connections_max, serve };
+        let arguments = convoy_supervision::Arguments {
+            children: vec![child(port)],
+            metrics: convoy_supervision::ActorMetrics::default(),
+        };
+        let (root, _) = Actor::spawn(None, Supervisor, arguments).await.unwrap();
+        (address, root)
+    }
+
+    async fn answers(socket: &mut TcpStream) -> bool {
+        // Writing to a closed connection fails now or at the next attempt.
+        socket.write_u8(b'a').await.is_ok() && socket.read_u8().await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn the_oldest_connection_is_closed_for_one_beyond_the_bound() {
+        let (address, _root) = echo(2).await;
+        let mut open = Vec::new();
+        for _ in 0..3 {
+            open.push(TcpStream::connect(address).await.unwrap());
+            assert!(answers(open.last_mut().unwrap()).await);
+        }
+        let mut answer = Vec::new();
+        for socket in &mut open {
+            answer.push(answers(socket).await);
+        }
+        assert_eq!(answer, [false, true, true]);
+    }
+
+    #[tokio::test]
+    async fn a_fault_of_one_connection_ends_no_other() {
+        let (address, _root) = echo(2).await;
+        let mut bystander = TcpStream::connect(address).await.unwrap();
+        let mut faulty = TcpStream::connect(address).await.unwrap();
+        faulty.write_u8(b'!').await.unwrap();
+        assert!(faulty.read_u8().await.is_err());
+        assert!(answers(&mut bystander).await);
+    }
+
+    #[tokio::test]
+    async fn a_port_is_served_again_after_its_actor_died() {
+        let (address, root) = echo(2).await;
+        let within = std::time::Duration::from_secs(5);
+        let running = convoy_supervision::call(&root, convoy_supervision::Msg::Running, within)
+            .await
+            .unwrap();
+        running[0].1.kill();
+        assert!(answers(&mut TcpStream::connect(address).await.unwrap()).await);
+    }
+}

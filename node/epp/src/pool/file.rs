@@ -6,7 +6,6 @@ pub mod list;
 
 mod difference;
 mod load;
-mod watch;
 
 use std::{
     future::pending,
@@ -22,9 +21,12 @@ use convoy_picking::{
     registry::{Plugin, PluginRole},
 };
 
-pub use load::{FILE_BYTES_MAX, LoadError, Loaded, load};
+use self::{
+    difference::ListDifference,
+    load::{FileChange, watch},
+};
 
-use self::{difference::ListDifference, load::FileChange, watch::watch};
+pub use load::{FILE_BYTES_MAX, LoadError, Loaded, load};
 
 pub(super) const TYPE: &str = "file-discovery";
 

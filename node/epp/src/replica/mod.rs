@@ -5,6 +5,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use convoy_kubernetes::ApiConnectError;
 use convoy_picking::{config::ConfigError, registry::Registry};
 use convoy_replication::cluster::{ClusterError, ReplicatedLog};
 use convoy_serving::{
@@ -18,6 +19,10 @@ use convoy_system::clock;
 use tokio::time::sleep;
 use tracing::Instrument as _;
 
+use self::{
+    stop::StopSignals,
+    tree::{ActorTree, TreeError},
+};
 use crate::{logging::LogWriter, metrics_port::PageTlsError, traces::TraceExport};
 
 mod descriptors;
@@ -30,8 +35,6 @@ pub use settings::{
 
 pub mod tree;
 
-use tree::{ActorTree, TreeError};
-
 pub mod core;
 
 pub mod checks;
@@ -40,15 +43,10 @@ mod ports;
 
 mod start;
 
-mod refused;
 mod summary;
 
-mod signals;
 mod stop;
 
-use signals::StopSignals;
-
-pub use refused::DiscoveryRefused;
 pub use stop::{GatewayActivity, StopSettings, StopStep};
 
 /// Between two checks of a stopping replica whether gateways still use it.
@@ -292,6 +290,28 @@ impl RunningReplica {
                 self.server.go_away();
                 self.server.leave();
             }
+        }
+    }
+}
+
+/// Endpoints should come from Kubernetes, and cannot.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoveryRefused {
+    #[error("no pool is named, and the configuration names no other source of endpoints")]
+    NoPool,
+    #[error("endpoints cannot come from Kubernetes")]
+    Connect(#[from] ApiConnectError),
+}
+
+impl DiscoveryRefused {
+    /// What to change.
+    fn remedy(&self) -> &'static str {
+        match self {
+            Self::NoPool => {
+                "set --pool-name, or --endpoint-selector with --endpoint-target-ports, or declare a plugin of type \
+                 file-discovery and name it as dataLayer.discovery.pluginRef"
+            }
+            Self::Connect(error) => error.remedy(),
         }
     }
 }

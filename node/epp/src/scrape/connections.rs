@@ -4,16 +4,19 @@
 //! closes its connection once it has read the page.
 
 use std::{
-    io,
+    fmt, io,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use super::connection::{Dial, DialledSocket, Tcp};
+use futures_util::future::BoxFuture;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
 
 /// Permits for connections to model servers. Clones share them.
 #[derive(Clone, Debug)]
@@ -86,6 +89,39 @@ impl ScrapeConnections {
     /// Connections that are open, or about to be.
     pub fn taken(&self) -> usize {
         self.0.connections_max.saturating_sub(self.0.permits.available_permits())
+    }
+}
+
+/// A socket, with TLS or without.
+pub trait DialledSocket: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> DialledSocket for S {}
+
+/// Connects to model servers: over TCP, or in a simulation.
+pub trait Dial: fmt::Debug + Send + Sync {
+    fn dial(
+        &self,
+        host: String,
+        port: u16,
+    ) -> BoxFuture<'static, io::Result<Box<dyn DialledSocket>>>;
+}
+
+/// Connects over TCP.
+#[derive(Clone, Copy, Debug)]
+struct Tcp;
+
+impl Dial for Tcp {
+    fn dial(
+        &self,
+        host: String,
+        port: u16,
+    ) -> BoxFuture<'static, io::Result<Box<dyn DialledSocket>>> {
+        Box::pin(async move {
+            let socket = TcpStream::connect((host, port)).await?;
+            socket.set_nodelay(true)?;
+            let socket: Box<dyn DialledSocket> = Box::new(socket);
+            Ok(socket)
+        })
     }
 }
 

@@ -2,8 +2,6 @@
 
 pub mod scrapers;
 
-mod scraper;
-
 mod health;
 
 mod connections;
@@ -11,10 +9,6 @@ mod connections;
 mod schedule;
 
 mod fetch;
-
-mod once;
-
-mod connection;
 
 mod target;
 
@@ -28,12 +22,10 @@ mod text;
 
 mod metrics;
 
-pub use connection::{Dial, DialledSocket};
-pub use connections::ScrapeConnections;
-pub use fetch::{PageLimits, PageSource, SourceError};
+pub use connections::{Dial, DialledSocket, ScrapeConnections};
+pub use fetch::{PageLimits, PageSource, SourceError, fetch_once};
 pub use health::ScrapeLog;
 pub use metrics::ScrapeMetrics;
-pub use once::fetch_once;
 pub use page::{ScrapedPage, read};
 pub use schedule::ScrapeTicks;
 pub use tls::ScrapeTlsError;

@@ -4,13 +4,10 @@
 //! comment. Of other unneeded lines, only the first byte, the bytes where a wanted name would end, and the newline are
 //! read. Of several samples of one series, the one with the highest timestamp counts, and the first of equals.
 
-mod samples;
-
 use std::sync::Arc;
 
 use convoy_picking::endpoints::{Load, LoraAdapters};
 use memchr::{memchr, memchr_iter, memchr2, memrchr};
-use samples::{PageSample, PageSamples};
 
 use super::{
     text::{LineLabels, Point, read_point, skip_blanks},
@@ -139,8 +136,7 @@ impl<'p, 'w> Pass<'p, 'w> {
                 continue;
             }
             let names_adapters = usage.reading == LoadReading::Lora && names_adapters(&labels);
-            let series =
-                if usage.reading.is_of_all_series() { samples::series(&labels) } else { 0 };
+            let series = if usage.reading.is_of_all_series() { series_digest(&labels) } else { 0 };
             let (rank, labels) = (usage.rank, labels.clone());
             let sample = PageSample { rank, names_adapters, point, labels, series };
             self.samples.offer(usage.reading, sample);
@@ -339,6 +335,106 @@ fn ratio(value: f64) -> Option<f64> {
 /// Engines export zero for a cache that they have not allocated yet.
 fn positive(value: Option<u32>) -> Option<u32> {
     value.filter(|&value| 0 < value)
+}
+
+/// Labels of the parts of an engine that work on the same requests, and so repeat its numbers. Other labels, such as
+/// `dp_rank`, tell apart what adds up.
+const REPEATING: [&[u8]; 2] = [b"tp_rank", b"moe_ep_rank"];
+
+/// Series that are added up or averaged for one reading, beside the first. More can only come from a malformed page.
+const SERIES_MAX: usize = 256;
+
+/// A sample of a wanted family.
+#[derive(Clone, Debug)]
+struct PageSample<'p> {
+    /// Of several families for one reading, the one with the lowest rank counts.
+    rank: usize,
+    /// For the reading of adapters: whether the sample names any. It is cached, since reading the labels of the best
+    /// sample again for every later one would make long pages slow.
+    names_adapters: bool,
+    point: Point,
+    labels: LineLabels<'p>,
+    /// Samples with the same count the same requests. 0 for readings of which one sample counts.
+    series: u64,
+}
+
+/// A digest of the labels by which a sample's number adds to others.
+fn series_digest(labels: &LineLabels<'_>) -> u64 {
+    let distinct = labels.clone().filter(|label| !REPEATING.contains(&label.name));
+    distinct.fold(0, |before, label| label.digest(before))
+}
+
+/// The samples of a page that count.
+///
+/// Several engines or models on one page have a series each, told apart by its labels. What waits and runs there is added
+/// up, and shares of caches are averaged. Of everything else one sample counts: an engine's cache is that of one rank,
+/// since a prompt is only in one.
+#[derive(Debug, Default)]
+struct PageSamples<'p> {
+    /// The best sample, or that of the first series.
+    first: [Option<PageSample<'p>>; LoadReading::COUNT],
+    /// Those of further series, in the order of the page.
+    others: Vec<(LoadReading, PageSample<'p>)>,
+}
+
+impl<'p> PageSamples<'p> {
+    fn offer(&mut self, reading: LoadReading, sample: PageSample<'p>) {
+        let Some(place) = self.first.get_mut(reading as usize) else { return };
+        let Some(first) = place else {
+            *place = Some(sample);
+            return;
+        };
+        let is_further = reading.is_of_all_series()
+            && first.rank == sample.rank
+            && first.series != sample.series;
+        if !is_further {
+            if supersedes(reading, &sample, first) {
+                if sample.rank != first.rank {
+                    self.others.retain(|(of, _)| *of != reading);
+                }
+                *first = sample;
+            }
+            return;
+        }
+        let is_same = |(of, other): &&mut (LoadReading, PageSample<'_>)| {
+            *of == reading && other.series == sample.series
+        };
+        if let Some((_, known)) = self.others.iter_mut().find(is_same) {
+            if supersedes(reading, &sample, known) {
+                *known = sample;
+            }
+        } else if self.others.iter().filter(|(of, _)| *of == reading).count() < SERIES_MAX {
+            self.others.push((reading, sample));
+        }
+    }
+
+    fn best(&self, reading: LoadReading) -> Option<&PageSample<'p>> {
+        self.first.get(reading as usize)?.as_ref()
+    }
+
+    /// The value of every series of `reading`.
+    fn values(&self, reading: LoadReading) -> impl Iterator<Item = f64> {
+        let others = self.others.iter().filter(move |(of, _)| *of == reading);
+        self.best(reading).into_iter().chain(others.map(|(_, other)| other)).map(|s| s.point.value)
+    }
+}
+
+/// Whether `sample` replaces `best`, which came earlier on the page.
+///
+/// The samples of adapters have their time as the value. Servers keep a sample without adapters beside those that name
+/// some: it means that none is running, not that none is loaded, so it ranks last.
+fn supersedes(reading: LoadReading, sample: &PageSample<'_>, best: &PageSample<'_>) -> bool {
+    if sample.rank != best.rank {
+        return sample.rank < best.rank;
+    }
+    if reading != LoadReading::Lora {
+        return best.point.timestamp < sample.point.timestamp;
+    }
+    match (best.names_adapters, sample.names_adapters) {
+        (false, true) => true,
+        (true, false) => false,
+        (true, true) | (false, false) => best.point.value < sample.point.value,
+    }
 }
 
 #[cfg(test)]

@@ -9,24 +9,39 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    future::pending,
+    pin::pin,
     sync::Arc,
+    time::Instant,
 };
 
 use convoy_picking::{
-    endpoints::{EndpointKey, Member, PoolEndpoint, ScrapeAttempt, ScrapeDuty, ScrapePace, View},
+    endpoints::{
+        EndpointEvent, EndpointKey, Member, PoolEndpoint, Sample, ScrapeAttempt, ScrapeDuty,
+        ScrapePace, ScrapedLoad, View,
+    },
     settings::MetricsExtractor,
 };
 use convoy_serving::published::PublishedView;
 use convoy_supervision::{ChildSpec, Children, OwnedTask, Policy};
-use convoy_system::intake::Intake;
+use convoy_system::{
+    clock,
+    intake::{Intake, IntakeRefused},
+};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::sleep_until};
 
 use super::{
-    connections::ScrapeConnections, fetch::PageSource, health::ScrapeLog, metrics::ScrapeMetrics,
-    schedule::ScrapeTicks, scraper, wanted::Wanted,
+    connections::ScrapeConnections,
+    fetch::{Fetcher, PageSource},
+    health::{ScrapeHealth, ScrapeLog},
+    metrics::ScrapeMetrics,
+    page::{self, ScrapedPage},
+    schedule::{ScrapeSchedule, ScrapeTicks},
+    target::ScrapeTarget,
+    wanted::Wanted,
 };
-use crate::pool::book::BookMessage;
+use crate::pool::{NewestLoad, book::BookMessage};
 
 /// The messages of the parent of the scrapers.
 #[derive(Debug)]
@@ -188,7 +203,7 @@ impl Arguments {
     ) -> Result<ChildSpec, ActorProcessingErr> {
         let engine = self.extractor.engine_of(&endpoint.labels);
         let engine = engine.ok_or("the default engine is not among the engines")?;
-        let arguments = scraper::Arguments {
+        let arguments = ScraperArguments {
             endpoint: Arc::clone(endpoint),
             wanted: Wanted::new(engine),
             source: self.source.of_engine(engine, endpoint),
@@ -201,7 +216,127 @@ impl Arguments {
             log: self.log.clone(),
             connections: self.connections.clone(),
         };
-        let scrape = move || scraper::run(arguments.clone());
+        let scrape = move || run(arguments.clone());
         Ok(ChildSpec::worker("scraper", Policy::ONE_OF_MANY, scrape))
+    }
+}
+
+/// What a scraper starts with.
+#[derive(Clone)]
+struct ScraperArguments {
+    endpoint: Arc<PoolEndpoint>,
+    wanted: Wanted,
+    source: PageSource,
+    schedule: ScrapeSchedule,
+    pace: ScrapePace,
+    /// When the endpoint was last sampled, by any replica.
+    sampled_at: Option<Instant>,
+    book: Intake<BookMessage>,
+    /// Receives the attempts that brought no load.
+    attempts: Intake<ScrapeAttempt>,
+    metrics: ScrapeMetrics,
+    log: ScrapeLog,
+    connections: ScrapeConnections,
+}
+
+/// Scrapes until it is aborted. An endpoint whose metrics host cannot be parsed keeps an unknown load.
+async fn run(arguments: ScraperArguments) {
+    let (endpoint, source) = (&arguments.endpoint, &arguments.source);
+    let host = &endpoint.metrics_host;
+    let Some(target) = ScrapeTarget::parse(host, source.port) else {
+        let endpoint = &endpoint.key.name;
+        tracing::error!(endpoint, host, "metrics host is not host:port; load unknown");
+        return pending().await;
+    };
+    let (pace, connections) = (arguments.pace.clone(), arguments.connections.clone());
+    scrape(Fetcher::new(source.clone(), target, pace, connections), arguments).await;
+}
+
+async fn scrape(mut pages: Fetcher, arguments: ScraperArguments) {
+    let ScraperArguments { endpoint, wanted, schedule, pace, sampled_at, book, attempts, .. } =
+        arguments;
+    let ScraperArguments { metrics, log, connections, .. } = arguments;
+    let newest = NewestLoad::default();
+    let mut health = ScrapeHealth::new(log);
+    let report = |failures, at| {
+        // Attempts matter to other replicas alone. Where nothing takes them, there are none.
+        let _ = attempts.offer(ScrapeAttempt { endpoint: Arc::clone(&endpoint), at, failures });
+    };
+    let mut next = schedule.first(clock::now(), sampled_at);
+    // Another replica may have read it before.
+    let mut was_there = sampled_at.is_some();
+    let mut permit = None;
+    loop {
+        sleep_until(next.into()).await;
+        if permit.is_none() {
+            permit = Some(connections.permit().await);
+        }
+        let (sampled_at, counted) = (clock::now(), endpoint.in_flight.tally());
+        let fetched = {
+            let mut fetching = pin!(pages.fetch());
+            loop {
+                let slow = schedule.next(clock::now() + pace.extra(), 0);
+                tokio::select! {
+                    fetched = &mut fetching => break fetched,
+                    // Without a report, another replica would scrape the endpoint as well.
+                    () = sleep_until(slow.into()) => if health.is_worth_waiting() {
+                        report(0, clock::now());
+                    },
+                }
+            }
+        };
+        if connections.take_turns() {
+            pages.disconnect();
+            permit = None;
+        }
+        match fetched {
+            Ok(bytes) => {
+                was_there = true;
+                let reading = clock::now();
+                let page = page::read(&bytes, &wanted);
+                pace.read_took(clock::now().saturating_duration_since(reading));
+                metrics.interval.set(pace.interval().as_secs_f64());
+                count(&metrics, &page);
+                health.on_page(&endpoint, &page, &wanted);
+                if 0 < page.found {
+                    let sample =
+                        Sample { load: page.load, sampled_at, counted, scraped_here: true };
+                    let load = ScrapedLoad { endpoint: Arc::clone(&endpoint), sample };
+                    if newest.put(load)
+                        && let Err(refused) = book.offer(BookMessage::Scraped(newest.clone()))
+                    {
+                        newest.take();
+                        if let IntakeRefused::Full(_) = refused {
+                            metrics.dropped.inc();
+                        }
+                    }
+                } else {
+                    report(0, sampled_at);
+                }
+            }
+            Err(error) => {
+                metrics.failed(error.reason());
+                if error.is_refused() && std::mem::take(&mut was_there) {
+                    page_gone(&endpoint);
+                }
+                health.on_error(&endpoint, &error);
+                report(health.failures(), sampled_at);
+            }
+        }
+        next = schedule.next(clock::now() + pace.extra(), health.failures());
+    }
+}
+
+fn page_gone(endpoint: &PoolEndpoint) {
+    let health = endpoint.in_flight.health();
+    health.learn(EndpointEvent::PageGone, clock::now(), fastrand::u8(..));
+}
+
+fn count(metrics: &ScrapeMetrics, page: &ScrapedPage) {
+    metrics.pages.inc();
+    metrics.garbage_lines.inc_by(page.garbage_lines.into());
+    metrics.adapters_dropped.inc_by(page.adapters_dropped.into());
+    if 0 < page.missing {
+        metrics.incomplete();
     }
 }

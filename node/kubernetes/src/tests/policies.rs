@@ -7,8 +7,7 @@ use super::{object, pool};
 use crate::{
     objects::{InferenceModel, InferencePool, Kind, KindGroup, ModelRewrite, Objective},
     policies::{POLICY_KINDS, PolicyIndex, PolicyObject, PoolIdentity},
-    state::State,
-    updates::{Heard, PodChoice, SourceSettings, WatchUpdate},
+    source::{Heard, PodChoice, SourceSettings, State, WatchUpdate},
     watch::{Update, WatchFailure},
 };
 

@@ -5,28 +5,32 @@
 
 mod endpoint;
 
-mod gateways;
-
 mod sums;
-
-mod metrics;
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    fmt::Error,
     net::SocketAddr,
     time::Duration,
 };
 
 use convoy_picking::endpoints::{AnswerSum, View};
 use convoy_proto::admin::TrafficFigures;
+use convoy_serving::{metrics::GatewayFault, published::PublishedView};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, counter::ConstCounter},
+};
 use serde::{Deserialize, Serialize};
 
 use self::{
     endpoint::{EndpointHistory, EndpointPeers},
-    gateways::UsualTraffic,
+    sums::{CASES_MIN, is_unusual, real, share},
 };
-pub(super) use self::{metrics::EndpointTrafficMetrics, sums::TrafficSums};
-use super::attention::Problem;
+use super::attention::{Problem, ProblemKind, kinds};
+
+pub(super) use self::sums::TrafficSums;
 
 /// Between two looks.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(4);
@@ -131,6 +135,148 @@ impl TrafficWindow {
             }
         }
         all
+    }
+}
+
+/// The weight of one look in what is usual, which so is of the last ten minutes.
+const LOOK_WEIGHT: f64 = 1.0 / 150.0;
+
+/// The same while errors have risen: they become usual after twenty minutes, when an alert has long fired.
+const RISEN_LOOK_WEIGHT: f64 = LOOK_WEIGHT / 5.0;
+
+/// The least and the greatest share of errors that passes for usual.
+const USUAL_ERRORS: (f64, f64) = (0.01, 0.1);
+
+/// Empty windows in a row: with the length of the first, a minute.
+const SILENT_LOOKS: u32 = 11;
+
+/// Requests in a usual window, below which a pause is no surprise: one a second.
+const BUSY_REQUESTS: f64 = 20.0;
+
+/// Each fault, with what is said after its count.
+static FAULTS: [(GatewayFault, &ProblemKind, &str); 4] = [
+    (
+        GatewayFault::NoTls,
+        &kinds::GATEWAY_TLS,
+        "connections of gateways failed: they use no TLS, and the picker expects it",
+    ),
+    (
+        GatewayFault::Handshake,
+        &kinds::GATEWAY_TLS,
+        "connections of gateways failed in the TLS handshake",
+    ),
+    (
+        GatewayFault::NoHttp2,
+        &kinds::GATEWAY_PROTOCOL,
+        "connections of gateways failed: they speak no HTTP/2",
+    ),
+    (
+        GatewayFault::NoBody,
+        &kinds::BODIES_MISSING,
+        "requests were picked for without their prompt: the gateway sends no bodies",
+    ),
+];
+
+/// What a window has had on average.
+#[derive(Debug, Default)]
+struct UsualTraffic {
+    requests: f64,
+    error_share: f64,
+    silent_looks: u32,
+}
+
+impl UsualTraffic {
+    /// The problems of a `window` whose endpoints add up to `pool`. It becomes part of what is usual.
+    fn judge(&mut self, window: &TrafficWindow, pool: &TrafficSums) -> Vec<Problem> {
+        let refused = window.gateways.faults(GatewayFault::Refused);
+        let errors = pool.errors() + refused;
+        let requests = errors.max(pool.of(AnswerSum::Sent) + refused);
+        let mut found = Vec::from_iter(ignored_picks(window, pool));
+        for (fault, kind, what) in FAULTS {
+            // A port scan beside much traffic is no gateway.
+            let count = window.gateways.faults(fault);
+            if CASES_MIN.max(requests / 50) <= count {
+                found.push(kind.problem(format!("{count} {what}")));
+            }
+        }
+        if 0 < window.gateways.faults(GatewayFault::UnknownObjective) {
+            let what = "requests name an objective that does not exist; the log says which";
+            found.push(kinds::OBJECTIVE_UNKNOWN.problem(what));
+        }
+        let has_risen =
+            is_unusual(errors, requests, self.error_share.clamp(USUAL_ERRORS.0, USUAL_ERRORS.1));
+        if has_risen {
+            let (failed, rejected) = (pool.of(AnswerSum::Failed), pool.of(AnswerSum::Rejected));
+            found.push(kinds::ERRORS_RISEN.problem(format!(
+                "{errors} of {requests} requests ended in errors: {failed} with 5xx, {rejected} with 4xx, {refused} refused by the picker"
+            )));
+        }
+        self.requests += LOOK_WEIGHT * (real(requests) - self.requests);
+        if requests == 0 {
+            self.silent_looks = self.silent_looks.saturating_add(1);
+        } else {
+            self.silent_looks = 0;
+            let weight = if has_risen { RISEN_LOOK_WEIGHT } else { LOOK_WEIGHT };
+            self.error_share += weight * (share(errors, requests) - self.error_share);
+        }
+        if SILENT_LOOKS <= self.silent_looks && BUSY_REQUESTS <= self.requests {
+            let what = "no request has come for a minute or more, where there were many";
+            found.push(kinds::TRAFFIC_STOPPED.problem(what));
+        }
+        found
+    }
+}
+
+/// A gateway goes its own way if it passes over endpoints that it does reach, or over all.
+fn ignored_picks(window: &TrafficWindow, pool: &TrafficSums) -> Option<Problem> {
+    let is_reached =
+        |sums: &&TrafficSums| 0 < sums.of(AnswerSum::Substituted) || pool.responses() == 0;
+    let bypassed =
+        window.endpoints.values().filter(is_reached).map(|sums| sums.of(AnswerSum::Bypassed));
+    let bypassed = bypassed.fold(0, u64::saturating_add);
+    let all = pool.responses().max(bypassed);
+    is_unusual(bypassed, all, USUAL_ERRORS.0).then(|| {
+        kinds::PICKS_IGNORED.problem(format!(
+            "the gateway does not follow picks: it sent {bypassed} of {all} requests elsewhere"
+        ))
+    })
+}
+
+/// Each sum with its name after `convoy_endpoint_`, and its help.
+const SHOWN: [(AnswerSum, &str, &str); 10] = [
+    (AnswerSum::Sent, "requests", "Requests that an endpoint was picked for."),
+    (AnswerSum::Failed, "server_errors", "Answers with 5xx, or with an error in their stream."),
+    (AnswerSum::Rejected, "client_errors", "Answers with 4xx."),
+    (AnswerSum::Bypassed, "bypassed", "Requests that the gateway sent elsewhere."),
+    (AnswerSum::Answered, "first_tokens", "Answers that began well."),
+    (AnswerSum::FirstTokenUs, "first_token_seconds", "Time from picks to first tokens."),
+    (AnswerSum::OutputTokens, "output_tokens", "Tokens of answers whose speed was measured."),
+    (AnswerSum::OutputUs, "output_seconds", "Time that the measured tokens of answers took."),
+    (AnswerSum::PromptTokens, "prompt_tokens", "Prompt tokens whose cached share is known."),
+    (AnswerSum::CachedTokens, "cached_tokens", "Prompt tokens that answers say were cached."),
+];
+
+/// Reads the sums when the page is read.
+#[derive(Debug)]
+pub(super) struct EndpointTrafficMetrics(pub(super) PublishedView);
+
+impl Collector for EndpointTrafficMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
+        let view = self.0.load();
+        let endpoints = view.members.iter().map(|member| &member.endpoint);
+        let all: Vec<_> =
+            endpoints.map(|one| (&one.key, TrafficSums::of_endpoint(&one.in_flight))).collect();
+        for (sum, name, help) in SHOWN {
+            let unit = if name.ends_with("seconds") { 1_000_000 } else { 1 };
+            let name = format!("convoy_endpoint_{name}");
+            let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Counter)?;
+            for (key, sums) in &all {
+                let labels = [("endpoint_name", &*key.name), ("namespace", &*key.namespace)];
+                ConstCounter::new(share(sums.of(sum), unit))
+                    .encode(family.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
     }
 }
 

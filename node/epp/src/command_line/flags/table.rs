@@ -4,15 +4,12 @@ use super::{
     Flag,
     FlagTarget::{self, Bytes, Count, Integer, List, Port, Switch, Text, Time, Words},
     Group::{
-        self, Answers, Bounds, Configuration, Logging, Pool, Replicas, Scraping, Serving, Tls,
+        self, Answers, Bounds, Configuration, Logging, Observability, Pool, Replicas, Scraping,
+        Serving, Tls,
     },
     METRICS_SCHEME, POOL_GROUP, RESPONSE_OBSERVATION, TLS_MIN_VERSION, ZAP_ENCODER, ZAP_LOG_LEVEL,
     ZAP_STACKTRACE_LEVEL, ZAP_TIME_ENCODING,
 };
-
-mod cluster;
-mod lease;
-mod observability;
 
 /// All flags that this version accepts.
 pub(in crate::command_line) fn flags() -> impl Iterator<Item = &'static Flag> {
@@ -353,5 +350,206 @@ const PICKER: &[Flag] = &[
         "ha-enable-leader-election",
         Switch(|w| &mut w.ha_enable_leader_election),
         "No effect, accepted for compatibility: every replica serves, so none is elected",
+    ),
+];
+
+const OBSERVABILITY: &[Flag] = &[
+    flag(
+        Observability,
+        "admin-listen",
+        Text("ADDRESS", |w| &mut w.admin_listen),
+        "Address of the admin port, for eppctl and the dashboard; empty: no admin port. An \
+         address that other machines reach requires --cluster-cert, --cluster-key and \
+         --cluster-ca",
+    ),
+    flag(
+        Observability,
+        "refresh-prometheus-metrics-interval",
+        Time(|w| &mut w.refresh_prometheus_metrics_interval),
+        "No effect, accepted for compatibility: the pool's metrics are computed whenever they \
+         are read",
+    ),
+    flag(
+        Observability,
+        "enable-grpc-stream-metrics",
+        Switch(|w| &mut w.enable_grpc_stream_metrics),
+        "No effect, accepted for compatibility: ext_proc streams are always counted",
+    ),
+    flag(
+        Observability,
+        "fairness-id-metric-label-limit",
+        Count(|w| &mut w.fairness_id_metric_label_limit),
+        "Fairness ids that metrics name; further ones are counted together as \"other\", and with 0 \
+         all are",
+    ),
+    flag(
+        Observability,
+        "metrics-endpoint-auth",
+        Switch(|w| &mut w.metrics_endpoint_auth),
+        "Serves metrics only to clients whose Kubernetes token allows get on /metrics. If not \
+         given, this applies where the picker's service account may review tokens",
+    ),
+    flag(
+        Observability,
+        "metrics-cert-dir",
+        Text("DIRECTORY", |w| &mut w.metrics_cert_dir),
+        "Directory with tls.crt and tls.key, with which --metrics-port uses TLS; changed files are used \
+         without a restart",
+    ),
+    flag(
+        Observability,
+        "metrics-client-ca-file",
+        Text("PATH", |w| &mut w.metrics_client_ca_file),
+        "Serves metrics only to clients with a certificate of an authority in this file (PEM); needs \
+         --metrics-cert-dir",
+    ),
+    flag(
+        Observability,
+        "enable-pprof",
+        Switch(|w| &mut w.enable_pprof),
+        "No effect, accepted for compatibility: there is no Go process to profile",
+    ),
+    flag(
+        Observability,
+        "tracing",
+        Switch(|w| &mut w.tracing),
+        "Send spans of sampled requests and of the process to the OpenTelemetry collector that \
+         OTEL_EXPORTER_OTLP_ENDPOINT names",
+    ),
+    flag(
+        Observability,
+        "trace-baggage-keys",
+        List(|w| &mut w.trace_baggage_keys),
+        "Members of a request's header baggage that its span has as attributes, such as team",
+    ),
+];
+
+const LEASE: &[Flag] = &[
+    flag(Replicas, "ha-lease-name", Text("NAME", |w| &mut w.lease.name), NO_LEASE),
+    flag(Replicas, "ha-lease-duration", Time(|w| &mut w.lease.duration), NO_LEASE),
+    flag(Replicas, "ha-renew-deadline", Time(|w| &mut w.lease.renew_deadline), NO_LEASE),
+    flag(Replicas, "ha-retry-period", Time(|w| &mut w.lease.retry_period), NO_LEASE),
+    flag(
+        Replicas,
+        "plugin-state-staleness-threshold",
+        Time(|w| &mut w.plugin_state_staleness_threshold),
+        "No effect, accepted for compatibility: what a plugin keeps for a request ends with the request",
+    ),
+];
+
+const NO_LEASE: &str =
+    "No effect, accepted for compatibility: there is no leader election, and no lease";
+
+const CLUSTER: &[Flag] = &[
+    flag(
+        Replicas,
+        "replica-name",
+        Text("NAME", |w| &mut w.cluster.replica_name),
+        "Name of this replica, unique in the cluster; if empty, $POD_NAME, then the host name",
+    ),
+    flag(
+        Replicas,
+        "cluster-peers",
+        Text("PEERS", |w| &mut w.cluster.peers),
+        "Addresses of the replicas: host:port,host:port,... (this one left out, or as --cluster-advertise has it), or \
+         dns:NAME:PORT, which is resolved again and again, or kubernetes:PORT, for the other pods \
+         of this one's Deployment or StatefulSet; empty: a cluster of one",
+    ),
+    flag(
+        Replicas,
+        "cluster-size",
+        Count(|w| &mut w.cluster.size),
+        "Number of replicas that the cluster should have, required with dns:NAME:PORT and \
+         kubernetes:PORT; 0: as many as --cluster-peers lists",
+    ),
+    flag(
+        Replicas,
+        "cluster-listen",
+        Text("ADDRESS", |w| &mut w.cluster.listen),
+        "Address on which this replica accepts connections from the others: ip:port; [::] stands for all IPv6 and \
+         IPv4 addresses",
+    ),
+    flag(
+        Replicas,
+        "cluster-advertise",
+        Text("ADDRESS", |w| &mut w.cluster.advertise),
+        "Address at which the others reach this replica; if empty, $POD_IP, then the host name, \
+         with the port of --cluster-listen",
+    ),
+    flag(
+        Replicas,
+        "cluster-cert",
+        Text("PATH", |w| &mut w.cluster.cert),
+        "This replica's certificate for connections between replicas, which must contain its \
+         name (PEM)",
+    ),
+    flag(
+        Replicas,
+        "cluster-key",
+        Text("PATH", |w| &mut w.cluster.key),
+        "Private key of --cluster-cert (PEM)",
+    ),
+    flag(
+        Replicas,
+        "cluster-ca",
+        Text("PATH", |w| &mut w.cluster.ca),
+        "Certificate of the authority that issued the replicas' certificates, which must serve this \
+         cluster alone (PEM)",
+    ),
+    flag(
+        Replicas,
+        "cluster-insecure",
+        Switch(|w| &mut w.cluster.insecure),
+        "Connect replicas without TLS: every client that reaches --cluster-listen is trusted",
+    ),
+    flag(
+        Replicas,
+        "cluster-secret-file",
+        Text("PATH", |w| &mut w.cluster.secret_file),
+        "File with the key that prompts are hashed with, 32 hexadecimal digits, the same for all \
+         replicas; if empty, the cluster makes one when it forms",
+    ),
+    flag(
+        Replicas,
+        "index-memory-max",
+        Bytes(|w| &mut w.cluster.index_memory_max),
+        "Memory for the prefix index, all endpoints together; beyond it, what was used least \
+         recently is forgotten. If most prompts have fewer than 128 tokens, it takes up to three \
+         times as much. The process takes 30 MB more, 50 to 75 KB for each endpoint, as much again as \
+         the index while a snapshot is written, and the bodies of requests, see --bodies-bytes-max",
+    ),
+    flag(
+        Replicas,
+        "data-dir",
+        Text("DIRECTORY", |w| &mut w.cluster.data_dir),
+        "Directory for the replicated log and snapshots of the index; if it cannot be used, a \
+         temporary directory is, which does not outlive the process",
+    ),
+    flag(
+        Replicas,
+        "batch-delay",
+        Time(|w| &mut w.cluster.batch_delay),
+        "Time during which changes to the prefix index are collected before they are written to \
+         the log together, at most 1s; a replica without peers uses 1s unless this flag is given",
+    ),
+    flag(
+        Replicas,
+        "ready-after",
+        Time(|w| &mut w.cluster.ready_after),
+        "Time that a starting replica waits for the cluster's state; after it, the replica \
+         serves without it",
+    ),
+    flag(
+        Replicas,
+        "reform-after",
+        Time(|w| &mut w.cluster.reform_after),
+        "Time that a majority of replicas waits for a leader before it forms the cluster again, \
+         at least 10s",
+    ),
+    flag(
+        Replicas,
+        "remove-after",
+        Time(|w| &mut w.cluster.remove_after),
+        "Time after which a silent replica is removed from the cluster, at least 30s",
     ),
 ];

@@ -1,17 +1,18 @@
 //! The format of the endpoints file: YAML, parsed strictly.
 
-mod faults;
 mod policies;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     net::{IpAddr, SocketAddr},
 };
 
-use convoy_notation::document::{Document, DocumentFaults, Fault, Mapping, Node};
+use convoy_notation::document::{
+    Document, DocumentFaults, DocumentLines, DocumentProblem, Fault, Mapping, Node,
+};
 use convoy_picking::{endpoints::EndpointKey, policies::Policies};
 
-pub use self::faults::ListFaults;
 use crate::pool::ListedEndpoint;
 
 /// The namespace of an endpoint that names none.
@@ -187,6 +188,56 @@ fn read_metrics_host(entry: &mut Mapping<'_>) -> Result<MetricsHost, Fault> {
 fn read_labels(entry: &mut Mapping<'_>) -> Result<BTreeMap<String, String>, Fault> {
     let label = |(key, value): (&str, Node<'_>)| Ok((key.to_owned(), value.text()?.to_owned()));
     entry.mapping("labels")?.into_entries().map(label).collect()
+}
+
+/// Faults that are named. The others are counted: a file with so many is another file.
+const NAMED_MAX: usize = 20;
+
+/// Every fault of a file, each with its line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListFaults {
+    named: Vec<(Option<usize>, Fault)>,
+    more: usize,
+}
+
+impl ListFaults {
+    fn new(text: &str, faults: Vec<Fault>) -> Self {
+        let more = faults.len().saturating_sub(NAMED_MAX);
+        let named = faults.into_iter().take(NAMED_MAX);
+        // The message of a text that is no YAML names its own line.
+        let is_parsed = |fault: &Fault| !matches!(fault.problem, DocumentProblem::Syntax(_));
+        let lines = DocumentLines::new(text);
+        let line = |fault: &Fault| is_parsed(fault).then(|| lines.line_of(&fault.path)).flatten();
+        let mut named: Vec<_> = named.map(|fault| (line(&fault), fault)).collect();
+        named.sort_by_key(|(line, _)| *line);
+        Self { named, more }
+    }
+
+    /// What to write instead; empty for several faults, whose text says it for each.
+    pub fn remedy(&self) -> String {
+        match self.named.as_slice() {
+            [(_, only)] => only.problem.remedy(),
+            _ => String::new(),
+        }
+    }
+}
+
+impl fmt::Display for ListFaults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place =
+            |line: &Option<usize>| line.map_or(String::new(), |line| format!("line {line}: "));
+        if let [(line, only)] = self.named.as_slice() {
+            return write!(f, "{}{only}", place(line));
+        }
+        write!(f, "{} mistakes", self.named.len() + self.more)?;
+        for (line, fault) in &self.named {
+            write!(f, "\n  {}{fault}; {}", place(line), fault.problem.remedy())?;
+        }
+        if 0 < self.more {
+            write!(f, "\n  and {} more", self.more)?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
