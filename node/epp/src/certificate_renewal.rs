@@ -8,116 +8,71 @@
 
 use std::{sync::Arc, time::Duration};
 
-use convoy_serving::server::tls::{Certificate, CertificateState};
+use convoy_serving::server::tls::{Certificate, CertificateState, TlsError};
 use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::{chain, clock};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::{task::spawn_blocking, time::sleep};
 
 /// How often the files are read. They are small, and are renewed days before they expire. A file watch would
 /// gain little for its special cases: symlinks swapped by Kubernetes, renames.
 const READ_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Watches one certificate.
-#[derive(Clone, Copy, Debug)]
-pub struct CertificateRenewal;
-
-/// Time to read the files.
-#[derive(Debug)]
-pub struct CertificateTick;
-
-/// What the renewal starts with.
-#[derive(Clone, Debug)]
-pub struct Arguments {
-    pub certificate: Arc<Certificate>,
-    /// Whether changed files are reloaded.
-    pub reload: bool,
+/// The renewal as a supervisor's child. Without `reload`, it only warns.
+pub fn child(certificate: Arc<Certificate>, reload: bool) -> ChildSpec {
+    let work = move || renew(Arc::clone(&certificate), reload);
+    ChildSpec::worker("certificate-renewal", Policy::ESSENTIAL, work)
 }
 
-/// The renewal's state.
-#[derive(Debug)]
-pub struct State {
-    arguments: Arguments,
-    validity: CertificateState,
-    /// The last error, so that it is not logged again.
-    logged_error: Option<String>,
-}
-
-impl Actor for CertificateRenewal {
-    type Msg = CertificateTick;
-    type State = State;
-    type Arguments = Arguments;
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<CertificateTick>,
-        arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
-        myself.send_interval(READ_INTERVAL, || CertificateTick);
-        let mut state = State { arguments, validity: CertificateState::Valid, logged_error: None };
-        state.log_validity();
-        Ok(state)
-    }
-
-    async fn handle(
-        &self,
-        _myself: ActorRef<CertificateTick>,
-        CertificateTick: CertificateTick,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        if state.arguments.reload {
-            state.reload().await?;
+async fn renew(certificate: Arc<Certificate>, reload: bool) {
+    let (mut logged_validity, mut logged_error) = (CertificateState::Valid, None);
+    loop {
+        let validity = certificate.validity(clock::wall());
+        if validity != logged_validity {
+            log_validity(validity);
+            logged_validity = validity;
         }
-        state.log_validity();
-        Ok(())
+        sleep(READ_INTERVAL).await;
+        if reload {
+            let certificate = Arc::clone(&certificate);
+            // All actors share this thread, and a disk may hang.
+            let Ok(reloaded) = spawn_blocking(move || certificate.reload()).await else { return };
+            log_reload(reloaded, &mut logged_error);
+        }
     }
 }
 
-impl State {
-    async fn reload(&mut self) -> Result<(), ActorProcessingErr> {
-        let certificate = Arc::clone(&self.arguments.certificate);
-        // All actors share this thread, and a disk may hang.
-        match tokio::task::spawn_blocking(move || certificate.reload()).await? {
-            Ok(changed) => {
-                if changed || self.logged_error.take().is_some() {
-                    tracing::info!("the certificate of the ext_proc port was reloaded");
-                }
-            }
-            Err(error) => {
-                let text = chain(&error);
-                if self.logged_error.as_ref() != Some(&text) {
-                    let remedy = error.remedy();
-                    tracing::error!(error = text, remedy, "the last good certificate stays");
-                    self.logged_error = Some(text);
-                }
+/// `logged_error` is the last error, so that it is not logged again.
+fn log_reload(reloaded: Result<bool, TlsError>, logged_error: &mut Option<String>) {
+    match reloaded {
+        Ok(changed) => {
+            if changed || logged_error.take().is_some() {
+                tracing::info!("the certificate of the ext_proc port was reloaded");
             }
         }
-        Ok(())
-    }
-
-    /// Logs once that the certificate in use expires soon, and once that it is not valid.
-    fn log_validity(&mut self) {
-        let validity = self.arguments.certificate.validity(clock::wall());
-        if validity == std::mem::replace(&mut self.validity, validity) {
-            return;
+        Err(error) => {
+            let text = chain(&error);
+            if logged_error.as_ref() != Some(&text) {
+                let remedy = error.remedy();
+                tracing::error!(error = text, remedy, "the last good certificate stays");
+                *logged_error = Some(text);
+            }
         }
-        let remedy = "renew tls.crt and tls.key in --cert-path; gateways that verify them refuse this \
+    }
+}
+
+fn log_validity(validity: CertificateState) {
+    let remedy = "renew tls.crt and tls.key in --cert-path; gateways that verify them refuse this \
                       replica otherwise";
-        match validity {
-            CertificateState::Valid => {}
-            CertificateState::ExpiresSoon => {
-                tracing::warn!(remedy, "the certificate of the ext_proc port expires soon");
-            }
-            CertificateState::Expired => {
-                tracing::error!(remedy, "the certificate of the ext_proc port has expired");
-            }
-            CertificateState::NotYetValid => {
-                tracing::error!(remedy, "the certificate of the ext_proc port is not valid yet");
-            }
+    match validity {
+        CertificateState::Valid => {}
+        CertificateState::ExpiresSoon => {
+            tracing::warn!(remedy, "the certificate of the ext_proc port expires soon");
+        }
+        CertificateState::Expired => {
+            tracing::error!(remedy, "the certificate of the ext_proc port has expired");
+        }
+        CertificateState::NotYetValid => {
+            tracing::error!(remedy, "the certificate of the ext_proc port is not valid yet");
         }
     }
-}
-
-/// The renewal as a supervisor's child.
-pub fn child(arguments: Arguments, policy: Policy) -> ChildSpec {
-    ChildSpec::actor("certificate-renewal", policy, CertificateRenewal, arguments, |_| {})
 }

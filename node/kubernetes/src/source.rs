@@ -19,7 +19,7 @@ use crate::{
 
 pub use crate::{policies::PoolIdentity, watch::WatchFailure};
 
-/// Updates that may wait to be worked off; watches wait beyond them.
+/// Updates that may be queued; beyond that, watches wait.
 const UPDATES_WAITING_MAX: usize = 256;
 
 impl SourceSettings {
@@ -34,7 +34,7 @@ impl SourceSettings {
 pub async fn run(client: Client, settings: SourceSettings, tell: impl FnMut(WatchUpdate)) {
     let (heard, mut updates) = mpsc::channel(UPDATES_WAITING_MAX);
     let (selector, selected) = watch::channel(None);
-    let mut state = State::new(&settings, selector, tell);
+    let mut state = WatchedPool::new(&settings, selector, tell);
     let keep = async {
         while let Some(update) = updates.recv().await {
             state.on(update);
@@ -49,12 +49,10 @@ pub async fn run(client: Client, settings: SourceSettings, tell: impl FnMut(Watc
     let kind = pool.group.pool_kind();
     let name = Some(pool.name);
     let watched = Watched { kind, namespace: namespace.clone(), labels: None, name };
-    let listener = Listener { heard: heard.clone(), wrap: Heard::Pool, kind };
-    let pools = follow(client.clone(), watched, InferencePool::read, listener);
+    let pools = follow(client.clone(), watched, InferencePool::read, heard.clone(), Heard::Pool);
     let policies = POLICY_KINDS.map(|kind| {
         let watched = Watched { kind, namespace: namespace.clone(), labels: None, name: None };
-        let listener = Listener { heard: heard.clone(), wrap: Heard::Policy, kind };
-        follow(client.clone(), watched, PolicyObject::read, listener)
+        follow(client.clone(), watched, PolicyObject::read, heard.clone(), Heard::Policy)
     });
     tokio::join!(pods, pools, join_all(policies), keep);
 }
@@ -75,8 +73,8 @@ async fn follow_pods(
             let kind = Kind::Pod;
             let watched = Watched { kind, namespace: namespace.clone(), labels, name: None };
             let wrap = |_, update| Heard::Pods(update);
-            let listener = Listener { heard: heard.clone(), wrap, kind };
-            follow(client.clone(), watched, |_, object| Pod::read(object), listener).await;
+            follow(client.clone(), watched, |_, object| Pod::read(object), heard.clone(), wrap)
+                .await;
         };
         tokio::select! {
             () = followed => {}
@@ -92,12 +90,12 @@ pub struct SourceSettings {
     pub endpoints: PodChoice,
 }
 
-/// Where it stands which pods serve.
+/// What selects the pods that serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PodChoice {
-    /// In an `InferencePool`. Objectives and rewrites that name it are followed, too.
+    /// An `InferencePool`. Objectives and rewrites that name it are followed, too.
     Pool(PoolIdentity),
-    /// In the settings: there is no pool object, and so no objective or rewrite.
+    /// The settings: there is no pool object, and so no objective or rewrite.
     Selector {
         /// Any label selector that the API server understands.
         labels: String,
@@ -105,7 +103,7 @@ pub enum PodChoice {
     },
 }
 
-/// What the source tells.
+/// What the source reports.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WatchUpdate {
     Pool(PoolEvent),
@@ -114,16 +112,16 @@ pub enum WatchUpdate {
     Synced,
     /// The pool does not exist, or no longer does.
     PoolMissing,
-    /// Nothing is heard of this kind. What was known of it stays in force.
+    /// This kind cannot be watched. What was known of it stays in force.
     Failing {
         kind: Kind,
         failure: WatchFailure,
     },
-    /// This kind is heard of again.
+    /// This kind can be watched again.
     Recovered(Kind),
 }
 
-/// What the watches hand to the one that keeps the state.
+/// What the watches send to [`WatchedPool`].
 #[derive(Debug)]
 enum Heard {
     Pool(Kind, Update<InferencePool>),
@@ -131,8 +129,8 @@ enum Heard {
     Policy(Kind, Update<PolicyObject>),
 }
 
-/// Everything known, and who is told of it.
-struct State<T> {
+/// Everything that the watches have reported. It does no I/O, and calls `tell` with each change.
+struct WatchedPool<T> {
     pool: PoolIndex,
     policies: PolicyIndex,
     /// `None` until they were told.
@@ -149,7 +147,7 @@ struct State<T> {
     tell: T,
 }
 
-impl<T: FnMut(WatchUpdate)> State<T> {
+impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
     fn new(settings: &SourceSettings, selector: watch::Sender<Option<String>>, tell: T) -> Self {
         let mut pool = PoolIndex::new(settings.namespace.clone());
         let identity = match &settings.endpoints {
@@ -268,7 +266,7 @@ impl<T: FnMut(WatchUpdate)> State<T> {
         }
     }
 
-    /// Tells of a failure once, until it is another one.
+    /// Reports a failure once, until its code changes.
     fn on_failure(&mut self, kind: Kind, failure: WatchFailure) {
         let known = self.failing.insert(kind, failure.clone());
         if known.is_none_or(|known| known.code != failure.code) {
@@ -276,7 +274,7 @@ impl<T: FnMut(WatchUpdate)> State<T> {
         }
     }
 
-    /// A list alone does not show that the server tells of changes.
+    /// A list alone does not show that watches work.
     fn on_watching(&mut self, kind: Kind) {
         if self.failing.remove(&kind).is_some() {
             (self.tell)(WatchUpdate::Recovered(kind));

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use http::{Request, Response, header::RETRY_AFTER};
 use kube::{Api, Client, client::Body, runtime::watcher};
 use tokio::{
@@ -44,7 +44,7 @@ pub(crate) struct Watched {
     pub(crate) name: Option<String>,
 }
 
-/// What became known.
+/// What a watch reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Update<T> {
     /// All objects, listed afresh.
@@ -52,13 +52,13 @@ pub(crate) enum Update<T> {
     Applied(T),
     /// The object of this name is gone.
     Deleted(String),
-    /// The server tells of changes from here on.
+    /// The server has accepted a watch.
     Watching,
-    /// Nothing new is heard. What was known stays as it is.
+    /// The list or the watch failed. What was known stays as it is.
     Failed(WatchFailure),
 }
 
-/// Why nothing is heard of a kind.
+/// Why a kind cannot be watched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchFailure {
     /// The answer's code, if the server answered.
@@ -91,28 +91,17 @@ impl WatchFailure {
     }
 }
 
-/// Where a watch hands what it hears.
-pub(crate) struct Listener<T, H> {
-    pub(crate) heard: mpsc::Sender<H>,
-    /// What it is to the one who listens.
-    pub(crate) wrap: fn(Kind, T) -> H,
-    pub(crate) kind: Kind,
-}
-
-impl<T, H> Listener<T, H> {
-    async fn tell(&self, what: T) {
-        // Nobody listens any more only when all of the source is dropped.
-        let _ = self.heard.send((self.wrap)(self.kind, what)).await;
-    }
-}
-
-/// Follows `watched` for ever, and tells what becomes known. `read` takes what is needed of an object.
+/// Follows `watched` for ever, and sends each update to `heard`, wrapped by `wrap`. `read` takes what is needed of an
+/// object.
 pub(crate) async fn follow<T, H>(
     client: Client,
     watched: Watched,
     read: fn(Kind, &ApiObject) -> Result<T, Unreadable>,
-    listener: Listener<Update<T>, H>,
+    heard: mpsc::Sender<H>,
+    wrap: fn(Kind, Update<T>) -> H,
 ) {
+    // Sending fails only when the whole source is dropped.
+    let report = |update| heard.send(wrap(watched.kind, update)).map(drop);
     let (client, answers) = Answers::of(&client);
     let api: Api<ApiObject> =
         Api::namespaced_with(client, &watched.namespace, &watched.kind.api_resource());
@@ -134,7 +123,7 @@ pub(crate) async fn follow<T, H>(
                     if mem::replace(&mut is_watching, true) {
                         backoff.reset();
                     }
-                    listener.tell(Update::Watching).await;
+                    report(Update::Watching).await;
                     continue;
                 }
                 event = timeout(limit, stream.next()) => event,
@@ -145,7 +134,7 @@ pub(crate) async fn follow<T, H>(
                         if matches!(update, Update::Applied(_) | Update::Deleted(_)) {
                             backoff.reset();
                         }
-                        listener.tell(update).await;
+                        report(update).await;
                     }
                     continue;
                 }
@@ -160,7 +149,7 @@ pub(crate) async fn follow<T, H>(
             };
             is_watching = false;
             let delay = backoff.delay(failure.is_refusal(), answers.retry_after());
-            listener.tell(Update::Failed(failure)).await;
+            report(Update::Failed(failure)).await;
             sleep(delay).await;
             if needs_list {
                 break;
@@ -236,7 +225,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 #[error("the API server gave no answer within {ANSWER_TIMEOUT:?}")]
 struct Silence;
 
-/// What the answers to one client said.
+/// What the API server's answers say besides their bodies, which kube's client does not pass on: that a watch was
+/// accepted, and when to ask again.
 #[derive(Debug, Default)]
 struct Answers {
     watching: Notify,
@@ -276,14 +266,14 @@ impl Answers {
         self.watching.notified().await;
     }
 
-    /// How long the server wants to be left alone, if the last answer said so.
+    /// How long the server asks clients to wait, if the last answer said so.
     fn retry_after(&self) -> Duration {
         Duration::from_secs(self.retry_after.swap(0, Ordering::Relaxed))
     }
 }
 
 /// Before the first repetition.
-const FIRST: Duration = Duration::from_secs(1);
+const RETRY_FIRST: Duration = Duration::from_secs(1);
 
 /// Between repetitions while the server is away, for what picks need. It may return at any moment.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
@@ -308,7 +298,7 @@ struct ApiBackoff {
 
 impl ApiBackoff {
     fn new(kind: Kind, random: fastrand::Rng) -> Self {
-        Self { kind, next: FIRST, random }
+        Self { kind, next: RETRY_FIRST, random }
     }
 
     /// The time to wait after a failure, which lasts until somebody changes something if it is a refusal. It is no shorter
@@ -325,8 +315,8 @@ impl ApiBackoff {
         delay.max(retry_after.min(RETRY_AFTER_MAX).mul_f64(1.0 + jitter))
     }
 
-    /// Begins anew, since the server does what it is asked for.
+    /// Starts over with the shortest delay, after a success.
     fn reset(&mut self) {
-        self.next = FIRST;
+        self.next = RETRY_FIRST;
     }
 }

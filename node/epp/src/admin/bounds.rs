@@ -24,32 +24,34 @@ impl Sources {
         let (labels, labels_max) = requests.label_bytes();
         let closed = "idle ones are closed, and further ones too";
         let merged = "models and tenants are counted together as \"other\"";
-        let transit = (bounds.transit().bytes(), limits.transit_bytes_max);
-        let bodies = (bounds.bodies_bytes(), limits.bodies_bytes_max);
+        let (transit, bodies) = (bounds.transit().bytes(), bounds.bodies_bytes());
+        let dropped = "connections that hold them are closed";
         [
-            bound("gateway connections", (connections.into(), connections_max.into()), closed)
+            bound("gateway connections", connections.into(), connections_max.into(), closed)
                 .set_by("connections-max"),
-            bound(OPEN_REQUESTS, (streams.into(), streams_max.into()), REFUSED)
-                .set_by("streams-max"),
-            bound("request bodies bytes", bodies, REFUSED).set_by("bodies-bytes-max"),
-            bound("messages in transit bytes", transit, "connections that hold them are closed")
+            bound(OPEN_REQUESTS, streams.into(), streams_max.into(), REFUSED).set_by("streams-max"),
+            bound("request bodies bytes", bodies, limits.bodies_bytes_max, REFUSED)
+                .set_by("bodies-bytes-max"),
+            bound("messages in transit bytes", transit, limits.transit_bytes_max, dropped)
                 .set_by("transit-bytes-max"),
-            bound("metrics labels bytes", (labels, labels_max), merged).fixed(),
+            bound("metrics labels bytes", labels, labels_max, merged).fixed(),
         ]
     }
 
     /// Bounds on what the process needs for itself.
     fn bounds_of_process(&self, index_bytes: u64) -> [BoundStatus; 4] {
         let limits = &self.limits;
-        let index = (index_bytes, limits.index_bytes_max);
-        let scrapes = (limits.scrapes.taken() as u64, limits.scrapes.connections_max() as u64);
-        let files = (open_files(), limits.descriptors);
-        let memory = bound(PROCESS_MEMORY, (resident_bytes(), 0), "the kernel ends it");
+        let (scrapes, scrapes_max) =
+            (limits.scrapes.taken() as u64, limits.scrapes.connections_max() as u64);
+        let forgotten = "the prompts used longest ago are forgotten";
+        let in_turn = "metrics pages are read in turn";
+        let wait = "connections wait; raise the limit (ulimit -n)";
+        let memory = bound(PROCESS_MEMORY, resident_bytes(), 0, "the kernel ends it");
         [
-            bound("prefix index bytes", index, "the prompts used longest ago are forgotten")
+            bound("prefix index bytes", index_bytes, limits.index_bytes_max, forgotten)
                 .set_by("index-memory-max"),
-            bound("model server connections", scrapes, "metrics pages are read in turn").fixed(),
-            bound("open files", files, "connections wait; raise the limit (ulimit -n)").fixed(),
+            bound("model server connections", scrapes, scrapes_max, in_turn).fixed(),
+            bound("open files", open_files(), limits.descriptors, wait).fixed(),
             BoundStatus { max: memory_max(), ..memory.fixed() },
         ]
     }
@@ -58,7 +60,7 @@ impl Sources {
 /// A bound before it is known who sets it.
 struct UnsetBound(BoundStatus);
 
-fn bound(name: &str, (used, max): (u64, u64), beyond: &str) -> UnsetBound {
+fn bound(name: &str, used: u64, max: u64, beyond: &str) -> UnsetBound {
     let (name, beyond) = (name.to_owned(), beyond.to_owned());
     UnsetBound(BoundStatus { name, used, max: Some(max), flag: None, beyond })
 }

@@ -72,7 +72,7 @@ pub struct ProcessLimits {
     pub index_bytes_max: u64,
 }
 
-/// What has to be asked for a status.
+/// The parts of a status that other actors, other replicas and the API server supply.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StatusInquiry {
     digested: Option<Digested>,
@@ -111,7 +111,7 @@ impl Sources {
         reports.iter().filter_map(|report| serde_json::from_slice(report).ok()).collect()
     }
 
-    /// Asks for what problems follow from.
+    /// Asks only for what is needed to find problems.
     pub(super) async fn inquire_siblings(&self, now: Instant) -> StatusInquiry {
         let siblings = match &self.siblings {
             Some(siblings) => siblings.count(now).await.unwrap_or(0),
@@ -131,7 +131,7 @@ impl Sources {
         status
     }
 
-    /// What other replicas are told that ask for this one's report.
+    /// This replica's answer to another one that asks for `topic`.
     pub(super) fn report_on(&self, topic: &[u8], now: Instant) -> Option<Bytes> {
         let report = match topic {
             b"" => serde_json::to_vec(&member(&self.status(&StatusInquiry::default(), now))),
@@ -148,6 +148,7 @@ impl Sources {
         report.ok().map(Bytes::from)
     }
 
+    /// The problems alone, for the attention watcher.
     pub(super) fn problems(&self, inquiry: &StatusInquiry, now: Instant) -> Vec<Problem> {
         let status = self.report_without_problems(inquiry, now);
         problems(&status, &self.facts(&status, inquiry.siblings, now))
@@ -328,6 +329,7 @@ fn hexadecimal(digest: MachineDigest) -> String {
 }
 
 impl Sources {
+    /// Gathers what problems are derived from, besides the status.
     fn facts(&self, status: &StatusReport, siblings: usize, now: Instant) -> Facts {
         let (view, published) = (self.log.view(), self.log.published());
         let silent = view.silent.iter().map(|one| (one.address.to_string(), one.why.clone()));
@@ -372,7 +374,7 @@ impl Sources {
 /// The topic under which replicas ask each other for their [`ReplicaLook`].
 pub(super) const LOOK_TOPIC: &[u8] = b"/look";
 
-/// The last look. Clones share it.
+/// What the attention watcher found at its last look. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct PublishedLook(pub(super) Arc<ArcSwap<ClusterLook>>);
 

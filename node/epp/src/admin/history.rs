@@ -1,6 +1,6 @@
 //! Statistics of picks over the last quarter of an hour, for the charts of the dashboard.
 //!
-//! The historian is an actor.
+//! The historian is a worker.
 //! Owns: nothing.
 //! Receives: its own ticks.
 //! Publishes: [`History`], one [`Moment`] for each interval.
@@ -15,7 +15,6 @@ use std::{
 use convoy_serving::metrics::{PickMetrics, PickTotals};
 use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::clock;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde::{Deserialize, Serialize};
 
 /// A quarter of an hour, with a moment for every five seconds.
@@ -78,40 +77,16 @@ impl History {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Historian;
-
-/// A moment is over.
-#[derive(Clone, Copy, Debug)]
-struct HistoryTick;
-
-/// The actor that records statistics in `history`, as a supervisor's child.
+/// The worker that records statistics in `history`, as a supervisor's child.
 pub fn historian(history: History, picks: PickMetrics) -> ChildSpec {
-    ChildSpec::actor("historian", Policy::ONE_OF_MANY, Historian, (history, picks), |_| {})
+    let work = move || record_moments(history.clone(), picks.clone());
+    ChildSpec::worker("historian", Policy::ONE_OF_MANY, work)
 }
 
-impl Actor for Historian {
-    type Msg = HistoryTick;
-    type State = (History, PickMetrics);
-    type Arguments = (History, PickMetrics);
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<HistoryTick>,
-        arguments: Self::Arguments,
-    ) -> Result<Self::State, ActorProcessingErr> {
-        myself.cast(HistoryTick)?;
-        myself.send_interval(MOMENT_INTERVAL, || HistoryTick);
-        Ok(arguments)
-    }
-
-    async fn handle(
-        &self,
-        _myself: ActorRef<HistoryTick>,
-        HistoryTick: HistoryTick,
-        (history, picks): &mut Self::State,
-    ) -> Result<(), ActorProcessingErr> {
-        history.record(picks, clock::now());
-        Ok(())
+async fn record_moments(history: History, picks: PickMetrics) {
+    let mut ticks = tokio::time::interval(MOMENT_INTERVAL);
+    loop {
+        ticks.tick().await;
+        history.record(&picks, clock::now());
     }
 }

@@ -1,4 +1,4 @@
-//! Serves the connections of the admin port.
+//! The connections and routes of the admin port.
 
 use std::{
     convert::Infallible,
@@ -12,7 +12,7 @@ use convoy_credentials::Credentials;
 use convoy_proto::admin::PicksReport;
 use convoy_replication::links::unix_time;
 use convoy_system::{chain, clock};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::Full;
 use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -22,11 +22,12 @@ use serde_json::json;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
+    task::spawn_blocking,
     time::timeout,
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::gather::{PICKS_TOPIC, Sources, StatusInquiry};
+use super::gather::{PICKS_TOPIC, Sources};
 use crate::listening::{Port, ServeConnection};
 
 /// Enough for several operators, whose browsers keep connections open.
@@ -93,29 +94,35 @@ async fn serve(socket: impl AsyncRead + AsyncWrite + Unpin, sources: Sources, is
         .await;
 }
 
-/// Answers on a blocking thread: a pool of a thousand endpoints takes a millisecond, during which this thread could not
-/// read metrics.
+/// Refuses a request, or routes it. Of its headers, only `Host` is used.
 async fn answer(
     sources: Sources,
     request: Request<Incoming>,
     is_secured: bool,
 ) -> Response<Full<Bytes>> {
-    let (parts, _body) = request.into_parts();
-    let inquiry = if wants_status(&parts.uri) {
-        sources.inquire(clock::now()).await
+    let (Parts { method, uri, headers, .. }, _body) = request.into_parts();
+    if !is_secured && !is_for_this_machine(&headers) {
+        let remedy = "use an IP address or localhost";
+        return refusal(StatusCode::FORBIDDEN, &format!("the Host header is a name; {remedy}"));
+    }
+    if !matches!(method, Method::GET | Method::HEAD) {
+        return refusal(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported");
+    }
+    // Answers are written on a blocking thread: a pool of a thousand endpoints takes a millisecond, during which this
+    // thread could not read metrics.
+    let answered = if uri.path() == "/v1/status" {
+        let inquiry = sources.inquire(clock::now()).await;
+        spawn_blocking(move || json(StatusCode::OK, &sources.status(&inquiry, clock::now())))
+    } else if let Some(id) = uri.path().strip_prefix("/v1/picks/") {
+        let id = percent_decode_str(id).decode_utf8_lossy().into_owned();
+        let others = sources.ask_others(format!("{PICKS_TOPIC}{id}").as_bytes()).await;
+        spawn_blocking(move || picks_of(&sources, &id, others, clock::now()))
     } else {
-        StatusInquiry::default()
+        spawn_blocking(move || route(&sources, &uri, clock::now()))
     };
-    let picks = match wanted_picks(&parts.uri) {
-        Some(topic) => sources.ask_others(topic.as_bytes()).await,
-        None => Vec::new(),
-    };
-    let answered = tokio::task::spawn_blocking(move || {
-        let question = (&parts.method, &parts.uri, &parts.headers);
-        let asked = AdminCaller { now: clock::now(), is_secured, inquiry, picks };
-        route(&sources, question, asked)
-    });
-    answered.await.unwrap_or_else(|_panicked| failed())
+    answered.await.unwrap_or_else(|_panicked| {
+        refusal(StatusCode::INTERNAL_SERVER_ERROR, "an internal error; the log says more")
+    })
 }
 
 /// The paths that exist, for the error about one that does not.
@@ -124,48 +131,8 @@ const PATHS: &str = "/, /v1/status, /v1/picks, /v1/picks/REQUEST_ID, /v1/queue a
 /// Picks in the answer to `/v1/picks`, unless `?limit=` says otherwise.
 const PICKS_DEFAULT: usize = 50;
 
-/// The context of a request.
-#[derive(Clone, Debug)]
-struct AdminCaller {
-    now: Instant,
-    /// The client has presented the cluster's credentials.
-    is_secured: bool,
-    inquiry: StatusInquiry,
-    /// What other replicas know of the request that is asked for.
-    picks: Vec<PicksReport>,
-}
-
-/// Whether `uri` asks for the status.
-fn wants_status(uri: &Uri) -> bool {
-    uri.path() == STATUS
-}
-
-/// The topic to ask other replicas for, if `uri` asks for the picks of a request.
-fn wanted_picks(uri: &Uri) -> Option<String> {
-    request_id(uri).map(|id| format!("{PICKS_TOPIC}{id}"))
-}
-
-fn request_id(uri: &Uri) -> Option<String> {
-    Some(
-        percent_decode_str(uri.path().strip_prefix("/v1/picks/")?).decode_utf8_lossy().into_owned(),
-    )
-}
-
-const STATUS: &str = "/v1/status";
-
-/// Answers a request. Of its headers, only `Host` is used.
-fn route(
-    sources: &Sources,
-    (method, uri, headers): (&Method, &Uri, &HeaderMap),
-    AdminCaller { now, is_secured, inquiry, picks }: AdminCaller,
-) -> Response<Full<Bytes>> {
-    if !is_secured && !is_for_this_machine(headers) {
-        let remedy = "use an IP address or localhost";
-        return refusal(StatusCode::FORBIDDEN, &format!("the Host header is a name; {remedy}"));
-    }
-    if !matches!(*method, Method::GET | Method::HEAD) {
-        return refusal(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported");
-    }
+/// Answers a request for which no other actor or replica has to be asked.
+fn route(sources: &Sources, uri: &Uri, now: Instant) -> Response<Full<Bytes>> {
     let path = uri.path();
     match path {
         "/" => page("text/html; charset=utf-8", include_str!("dashboard/page.html")),
@@ -173,7 +140,6 @@ fn route(
         "/dashboard.js" => {
             page("text/javascript; charset=utf-8", include_str!("dashboard/page.js"))
         }
-        STATUS => json(StatusCode::OK, &sources.status(&inquiry, now)),
         "/v1/queue" => json(StatusCode::OK, &sources.queue(now)),
         "/v1/history" => json(StatusCode::OK, &sources.history.moments(now)),
         "/v1/picks" => match limit(uri) {
@@ -184,11 +150,7 @@ fn route(
             None => refusal(StatusCode::BAD_REQUEST, "limit is not a whole number"),
         },
         _ => {
-            let nothing = || {
-                let why = format!("{path} does not exist; the paths are {PATHS}");
-                refusal(StatusCode::NOT_FOUND, &why)
-            };
-            request_id(uri).map_or_else(nothing, |id| picks_of(sources, &id, picks, now))
+            refusal(StatusCode::NOT_FOUND, &format!("{path} does not exist; the paths are {PATHS}"))
         }
     }
 }
@@ -219,7 +181,7 @@ fn limit(uri: &Uri) -> Option<usize> {
 }
 
 /// False if the host is a name other than localhost: a web page could have made its own name resolve to this machine,
-/// to have a browser read this port (DNS rebinding).
+/// so that a browser reads this port for it (DNS rebinding).
 fn is_for_this_machine(headers: &HeaderMap) -> bool {
     let Some(host) = headers.get(header::HOST) else { return true };
     let host = host.to_str().unwrap_or_default();
@@ -229,11 +191,6 @@ fn is_for_this_machine(headers: &HeaderMap) -> bool {
     };
     let name = name.unwrap_or_default();
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
-}
-
-/// The answer if a handler panicked.
-fn failed() -> Response<Full<Bytes>> {
-    refusal(StatusCode::INTERNAL_SERVER_ERROR, "an internal error; the log says more")
 }
 
 fn refusal(status: StatusCode, why: &str) -> Response<Full<Bytes>> {

@@ -30,8 +30,8 @@ pub(super) fn read(
     let mut last_switch = None;
     let mut flags_are_over = false;
     let mut arguments = (1..).zip(arguments);
-    while let Some(argument) = arguments.next() {
-        let argument = text(argument)?;
+    while let Some((position, argument)) = arguments.next() {
+        let argument = text(position, argument)?;
         if argument.is_empty() {
             continue;
         }
@@ -90,7 +90,7 @@ fn set(
     flag.slot.set(parsed, value, first).ok_or_else(refused)
 }
 
-fn text((position, argument): (usize, OsString)) -> Result<String, CommandLineError> {
+fn text(position: usize, argument: OsString) -> Result<String, CommandLineError> {
     argument.into_string().map_err(|_| CommandLineError::NotUtf8 { position })
 }
 
@@ -143,7 +143,8 @@ fn next_value(
     next: Option<(usize, OsString)>,
 ) -> Result<String, CommandLineError> {
     let no_value = || CommandLineError::NoValue { name: flag.name, expected: flag.slot.expected() };
-    let value = text(next.ok_or_else(no_value)?)?;
+    let (position, argument) = next.ok_or_else(no_value)?;
+    let value = text(position, argument)?;
     match words(&value) {
         Some(FlagWords { name, .. }) if find(name).is_some() => Err(no_value()),
         _ => Ok(value),

@@ -17,7 +17,6 @@ use crate::{
 pub(super) struct Flag {
     /// Without dashes.
     pub(super) name: &'static str,
-    pub(super) group: Group,
     pub(super) slot: FlagTarget,
     pub(super) meaning: &'static str,
 }
@@ -32,49 +31,11 @@ impl Flag {
     }
 }
 
-/// The sections of the help.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Group {
-    Pool,
-    Configuration,
-    Serving,
-    Tls,
-    Answers,
-    Bounds,
-    Scraping,
-    Logging,
-    Observability,
-    Replicas,
-}
-
-impl Group {
-    pub(super) const ALL: [Self; 10] = [
-        Self::Pool,
-        Self::Configuration,
-        Self::Serving,
-        Self::Tls,
-        Self::Answers,
-        Self::Bounds,
-        Self::Scraping,
-        Self::Logging,
-        Self::Observability,
-        Self::Replicas,
-    ];
-
-    pub(super) fn title(self) -> &'static str {
-        match self {
-            Self::Pool => "The pool",
-            Self::Configuration => "Configuration",
-            Self::Serving => "Ports, start and stop",
-            Self::Tls => "TLS with gateways",
-            Self::Answers => "Picks and responses",
-            Self::Bounds => "Limits",
-            Self::Scraping => "Model servers' metrics",
-            Self::Logging => "Logging",
-            Self::Observability => "Admin port, metrics and traces",
-            Self::Replicas => "Cluster of replicas",
-        }
-    }
+/// The flags under one heading of the help.
+#[derive(Debug)]
+pub(super) struct FlagSection {
+    pub(super) title: &'static str,
+    pub(super) flags: &'static [Flag],
 }
 
 /// The field that a flag sets, whose type decides which values it accepts.
@@ -288,4 +249,4 @@ const ZAP_TIME_ENCODING: ValueWords = ValueWords {
 
 mod table;
 
-pub(super) use table::flags;
+pub(super) use table::{SECTIONS, flags};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::flags::{Flag, Group, flags};
+use super::flags::{Flag, SECTIONS};
 
 /// Width of the terminal that the help is written for.
 const COLUMNS: usize = 80;
@@ -23,9 +23,9 @@ pub fn help() -> String {
          Exit codes: 0 stopped by a signal, 1 an error that is logged, 2 a wrong command\n\
          line, 70 the request path hung.\n",
     );
-    for group in Group::ALL {
-        line(&mut text, format_args!("\n{}:\n", group.title()));
-        for flag in flags().filter(|flag| flag.group == group) {
+    for section in SECTIONS {
+        line(&mut text, format_args!("\n{}:\n", section.title));
+        for flag in section.flags {
             describe(&mut text, flag);
         }
     }
@@ -56,13 +56,13 @@ fn describe(text: &mut String, flag: &Flag) {
     text.push('\n');
 }
 
-/// The flags as Markdown tables, one per group, for the documentation.
+/// The flags as Markdown tables, one per section, for the documentation.
 pub fn flags_table() -> String {
     let mut text = String::new();
-    for group in Group::ALL {
-        line(&mut text, format_args!("### {}\n\n", group.title()));
+    for section in SECTIONS {
+        line(&mut text, format_args!("### {}\n\n", section.title));
         text.push_str("| flag | default | meaning |\n|---|---|---|\n");
-        for Flag { name, slot, meaning, .. } in flags().filter(|flag| flag.group == group) {
+        for Flag { name, slot, meaning } in section.flags {
             let default = match slot.default_text() {
                 none if none.is_empty() => "none".to_owned(),
                 default => format!("`{default}`"),

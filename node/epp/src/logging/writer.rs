@@ -30,14 +30,14 @@ pub struct LogWriter(Arc<LogBuffer>);
 
 #[derive(Debug, Default)]
 struct LogBuffer {
-    state: Mutex<State>,
+    state: Mutex<LogBufferState>,
     arrived: Condvar,
     written: Condvar,
     dropped: Counter,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LogBufferState {
     waiting: Vec<u8>,
     waiting_lines: u64,
     /// Bytes taken since the start, and how many of them were written or lost.
@@ -99,7 +99,7 @@ impl LogWriter {
 }
 
 impl LogBuffer {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LogBufferState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -10,7 +10,7 @@ use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::sleep;
 
 mod exposition;
 mod page;
@@ -51,40 +51,17 @@ pub fn register_build(registry: &mut Registry) {
 /// New series are few, and thousands may wait.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug)]
-struct Keeper;
-
-/// Time to collect.
-#[derive(Debug)]
-struct KeeperTick;
-
-impl Actor for Keeper {
-    type Msg = KeeperTick;
-    type State = (PickMetrics, RequestMetrics);
-    type Arguments = (PickMetrics, RequestMetrics);
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<KeeperTick>,
-        kept: Self::Arguments,
-    ) -> Result<Self::State, ActorProcessingErr> {
-        myself.send_interval(COLLECT_INTERVAL, || KeeperTick);
-        Ok(kept)
-    }
-
-    async fn handle(
-        &self,
-        _myself: ActorRef<KeeperTick>,
-        KeeperTick: KeeperTick,
-        (picks, requests): &mut Self::State,
-    ) -> Result<(), ActorProcessingErr> {
-        picks.collect_series();
-        requests.collect_series();
-        Ok(())
-    }
+/// The series keeper, a worker. It collects the series that serving threads have made, so that they do not pile up when
+/// no scraper comes. A restart loses nothing: new series wait in their channel.
+pub fn keeper(picks: PickMetrics, requests: RequestMetrics) -> ChildSpec {
+    let collect = move || collect_series(picks.clone(), requests.clone());
+    ChildSpec::worker("series-keeper", Policy::ESSENTIAL, collect)
 }
 
-/// The keeper as a supervisor's child.
-pub fn keeper(picks: PickMetrics, requests: RequestMetrics) -> ChildSpec {
-    ChildSpec::actor("series-keeper", Policy::ESSENTIAL, Keeper, (picks, requests), |_| {})
+async fn collect_series(picks: PickMetrics, requests: RequestMetrics) {
+    loop {
+        sleep(COLLECT_INTERVAL).await;
+        picks.collect_series();
+        requests.collect_series();
+    }
 }

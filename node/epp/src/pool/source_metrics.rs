@@ -23,7 +23,7 @@ pub struct SourceMetrics {
     unheard: Arc<Mutex<BTreeMap<String, UnheardReason>>>,
 }
 
-/// Why the API server does not tell of a resource.
+/// Why a resource cannot be watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnheardReason {
     /// The service account lacks the right to read it.
@@ -67,7 +67,7 @@ impl SourceMetrics {
         self.refusals.inc();
     }
 
-    /// Notes why the API server does not tell of `kind`; `None` if it does.
+    /// Notes why `kind` cannot be watched; `None` if it can.
     pub(super) fn note(&self, kind: Kind, reason: Option<UnheardReason>) {
         let resource = kind.resource_name();
         let mut unheard = self.unheard.lock().unwrap_or_else(PoisonError::into_inner);
@@ -79,7 +79,7 @@ impl SourceMetrics {
         self.failing.get_or_create(&labels).set(i64::from(reason.is_some()));
     }
 
-    /// Resources of which the API server does not tell.
+    /// Resources that cannot be watched.
     pub fn unheard(&self) -> Vec<(String, UnheardReason)> {
         let unheard = self.unheard.lock().unwrap_or_else(PoisonError::into_inner);
         unheard.iter().map(|(resource, reason)| (resource.clone(), *reason)).collect()

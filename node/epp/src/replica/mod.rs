@@ -52,7 +52,7 @@ pub use stop::{GatewayActivity, StopSettings, StopStep};
 /// Between two checks of a stopping replica whether gateways still use it.
 const GATEWAYS_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// For other replicas to take over leadership and vote. Without a majority none does.
+/// For other replicas to take over leadership and vote. Without a majority, none can.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For each actor to handle the messages that it has.
@@ -126,24 +126,24 @@ pub(crate) struct RunningReplica {
 /// Runs a replica until a signal stops it, and returns once it has stopped.
 pub async fn run(
     settings: Settings,
-    outlet: LogWriter,
+    log_writer: LogWriter,
     plugins: &Registry,
 ) -> Result<(), ReplicaError> {
     let mut signals = StopSignals::listen()?;
     let (stop, ready_timeout) = (settings.serving.stop, settings.cluster.waits.ready);
-    let mut replica = start::start(settings, &outlet, plugins).await?;
-    watch(&replica.server, outlet)?;
+    let mut replica = start::start(settings, &log_writer, plugins).await?;
+    watch(&replica.server, log_writer)?;
     let (log, readiness) = (replica.log.clone(), replica.readiness.clone());
     let prefixes = replica.service.prefixes.clone();
     let pool_read = replica.tree.pool_read();
-    // It counts from the start: probes that ask for readiness do, too.
+    // The timeout counts from the start, as that of a readiness probe does.
     let waited = sleep(ready_timeout);
     let mut first_step = StopStep::Drain;
     let outcome = tokio::select! {
         refused = async {
             // A gateway that asked before would be refused.
             pool_read.await;
-            serve((&log, prefixes.as_ref()), &readiness, waited).await
+            serve(&log, prefixes.as_ref(), &readiness, waited).await
         } => Err(refused.into()),
         signal = signals.next() => {
             first_step = StopStep::first(signal, replica.server.opened());
@@ -159,7 +159,8 @@ pub async fn run(
 /// Sets the replica ready once it has the cluster's state, cannot get it, or `waited` is over.
 /// Returns only if the replica must not serve.
 async fn serve(
-    (log, prefixes): (&ReplicatedLog, Option<&Prefixes>),
+    log: &ReplicatedLog,
+    prefixes: Option<&Prefixes>,
     readiness: &Readiness,
     waited: impl Future<Output = ()>,
 ) -> ClusterError {

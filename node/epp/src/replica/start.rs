@@ -24,7 +24,7 @@ use convoy_serving::{
     },
     spans::Traces,
 };
-use convoy_supervision::{ChildSpec, Policy};
+use convoy_supervision::ChildSpec;
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
 use rustls::crypto::ring;
@@ -149,8 +149,7 @@ fn certificate_renewal(
 ) -> Option<ChildSpec> {
     let (tls, certificate) = (tls?, Arc::clone(certificate?));
     let is_of_files = tls.certificate != CertificateSource::SelfSigned;
-    let renewing = certificate_renewal::Arguments { certificate, reload: tls.reload };
-    is_of_files.then(|| certificate_renewal::child(renewing, Policy::ESSENTIAL))
+    is_of_files.then(|| certificate_renewal::child(certificate, tls.reload))
 }
 
 /// The credentials of an admin port that other machines reach.

@@ -152,7 +152,7 @@ pub async fn start(
     let handle = gossiping.handle.clone();
     children.push(essential("gossiper", Gossiper, gossiping, move |it| handle.rewire(&it)));
     if let Some(MetricsReading { source, extractor }) = reading {
-        let scraping = scrapers::Arguments {
+        let scraping = scrapers::ScrapersArguments {
             source: PageSource::try_new(&source, limits)?,
             extractor: Arc::new(extractor),
             ticks: ScrapeTicks::new(clock::now(), interval, fastrand::u64(..)),

@@ -33,7 +33,7 @@ use super::{
 /// The settings that the pages of all endpoints share.
 #[derive(Clone)]
 pub struct PageSource {
-    /// `None` where each engine has its page by itself.
+    /// `None`: each engine's usual path.
     path: Option<Uri>,
     pub(super) port: Option<u16>,
     tls: Option<TlsConnector>,
@@ -90,8 +90,8 @@ impl PageSource {
         Ok(Self { path, port: source.port, tls, limits })
     }
 
-    /// The same for an engine that has its page elsewhere, unless the configuration says where pages are, or the list of
-    /// endpoints does by another port than that of requests.
+    /// These settings with the engine's own path and port. The configuration takes precedence, and so does a metrics
+    /// port in the list of endpoints that differs from the port for requests.
     pub(super) fn of_engine(&self, engine: &EngineMetrics, endpoint: &PoolEndpoint) -> Self {
         let path = self.path.clone().or_else(|| engine.path.map(Uri::from_static));
         let usual = format!(":{}", endpoint.key.address.port());
@@ -134,7 +134,7 @@ impl FetchError {
     pub(super) const REASONS: [&str; 6] =
         ["connect", "tls", "broken", "status", "too_long", "timeout"];
 
-    /// Whether nobody listens there.
+    /// Whether the connection was refused.
     pub(super) fn is_refused(&self) -> bool {
         matches!(self, Self::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
@@ -148,24 +148,6 @@ impl FetchError {
             Self::Status(_) => "status",
             Self::TooLong { .. } => "too_long",
             Self::TimedOut(_) => "timeout",
-        }
-    }
-}
-
-impl From<ScrapeHandshakeError> for FetchError {
-    fn from(error: ScrapeHandshakeError) -> Self {
-        match error {
-            ScrapeHandshakeError::Tls(source) => Self::Tls(source),
-            ScrapeHandshakeError::Http(source) => Self::Broken(source),
-        }
-    }
-}
-
-impl From<BodyError> for FetchError {
-    fn from(error: BodyError) -> Self {
-        match error {
-            BodyError::Broken(source) => Self::Broken(source),
-            BodyError::TooLong { bytes_max } => Self::TooLong { bytes_max },
         }
     }
 }
@@ -266,7 +248,7 @@ pub async fn fetch_once(
 
 type ScrapeSocket = TokioIo<Box<dyn DialledSocket>>;
 
-/// A connection and hyper's two halves of it. It has no task of its own: it makes progress only while the caller waits on
+/// A keep-alive HTTP/1.1 connection, in hyper's two halves. It has no task of its own: it makes progress only while the caller waits on
 /// it.
 struct ScrapeConnection {
     requests: SendRequest<Empty<Bytes>>,
@@ -276,24 +258,6 @@ struct ScrapeConnection {
 
 type Driven = Pin<Box<Connection<ScrapeSocket, Empty<Bytes>>>>;
 
-/// Why there is no connection over a socket.
-#[derive(Debug, thiserror::Error)]
-enum ScrapeHandshakeError {
-    #[error("TLS handshake failed")]
-    Tls(#[source] io::Error),
-    #[error("cannot set up HTTP")]
-    Http(#[source] hyper::Error),
-}
-
-/// Why a body was not read to its end.
-#[derive(Debug, thiserror::Error)]
-enum BodyError {
-    #[error("the connection broke")]
-    Broken(#[source] hyper::Error),
-    #[error("the page is longer than {bytes_max} bytes")]
-    TooLong { bytes_max: usize },
-}
-
 impl ScrapeConnection {
     /// Sets up HTTP over `socket`, which leads to `target`.
     async fn open(
@@ -301,19 +265,19 @@ impl ScrapeConnection {
         target: &ScrapeTarget,
         tls: Option<&TlsConnector>,
         buffer_bytes: usize,
-    ) -> Result<Self, ScrapeHandshakeError> {
+    ) -> Result<Self, FetchError> {
         let stream = match tls {
             None => socket,
             Some(tls) => {
                 let name = target.server_name.clone();
-                Box::new(tls.connect(name, socket).await.map_err(ScrapeHandshakeError::Tls)?)
+                Box::new(tls.connect(name, socket).await.map_err(FetchError::Tls)?)
             }
         };
         let (requests, connection) = Builder::new()
             .read_buf_exact_size(Some(buffer_bytes))
             .handshake(TokioIo::new(stream))
             .await
-            .map_err(ScrapeHandshakeError::Http)?;
+            .map_err(FetchError::Broken)?;
         Ok(Self { requests, connection: Some(Box::pin(connection)) })
     }
 
@@ -335,16 +299,16 @@ impl ScrapeConnection {
         &mut self,
         mut body: Incoming,
         bytes_max: usize,
-    ) -> Result<Bytes, BodyError> {
+    ) -> Result<Bytes, FetchError> {
         let Self { connection, .. } = self;
         let reading = async {
             let (mut first, mut pieces) = (Bytes::new(), Vec::new());
             while let Some(frame) = body.frame().await {
-                let Ok(data) = frame.map_err(BodyError::Broken)?.into_data() else {
+                let Ok(data) = frame.map_err(FetchError::Broken)?.into_data() else {
                     continue;
                 };
                 if bytes_max - first.len().max(pieces.len()) < data.len() {
-                    return Err(BodyError::TooLong { bytes_max });
+                    return Err(FetchError::TooLong { bytes_max });
                 }
                 if first.is_empty() {
                     first = data;

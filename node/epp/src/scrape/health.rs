@@ -1,4 +1,4 @@
-//! What a scraper's last attempt came to, and the log lines about it.
+//! The outcome of a scraper's last attempt, and the log lines about it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,11 +10,11 @@ use super::{fetch::FetchError, page::ScrapedPage, wanted::Wanted};
 /// The log lines about metrics pages. Clones share them, so that an endpoint that comes and goes, or a thousand that
 /// fail at once, do not fill the log.
 #[derive(Clone, Debug, Default)]
-pub struct ScrapeLog(Arc<Mutex<RepeatedLines<(String, State)>>>);
+pub struct ScrapeLog(Arc<Mutex<RepeatedLines<(String, ScrapeOutcome)>>>);
 
 impl ScrapeLog {
     /// If a line about this state of `endpoint` is to be logged now, the number of those that were not.
-    fn note(&self, endpoint: &PoolEndpoint, state: State) -> Option<u64> {
+    fn note(&self, endpoint: &PoolEndpoint, state: ScrapeOutcome) -> Option<u64> {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.note(clock::now(), (endpoint.key.name.clone(), state))
     }
@@ -23,14 +23,14 @@ impl ScrapeLog {
 /// The outcome of the last scrape, so that only changes are logged.
 #[derive(Debug)]
 pub(super) struct ScrapeHealth {
-    state: State,
+    state: ScrapeOutcome,
     /// Failures in a row.
     failures: u32,
     log: ScrapeLog,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum ScrapeOutcome {
     Untried,
     /// The page held the load, except for these readings.
     Loaded {
@@ -44,7 +44,7 @@ enum State {
 
 impl ScrapeHealth {
     pub(super) fn new(log: ScrapeLog) -> Self {
-        Self { state: State::Untried, failures: 0, log }
+        Self { state: ScrapeOutcome::Untried, failures: 0, log }
     }
 
     /// Failures in a row.
@@ -56,16 +56,16 @@ impl ScrapeHealth {
     /// answer it, while other replicas can reach it.
     pub(super) fn is_worth_waiting(&self) -> bool {
         match self.state {
-            State::NoReadings | State::Loaded { .. } => true,
-            State::Untried | State::Failed(_) => false,
+            ScrapeOutcome::NoReadings | ScrapeOutcome::Loaded { .. } => true,
+            ScrapeOutcome::Untried | ScrapeOutcome::Failed(_) => false,
         }
     }
 
     /// `wanted` are the series that the page should have.
     pub(super) fn on_page(&mut self, endpoint: &PoolEndpoint, page: &ScrapedPage, wanted: &Wanted) {
         let state = match page.found {
-            0 => State::NoReadings,
-            _ => State::Loaded { missing: page.missing },
+            0 => ScrapeOutcome::NoReadings,
+            _ => ScrapeOutcome::Loaded { missing: page.missing },
         };
         let before = std::mem::replace(&mut self.state, state);
         let failures = std::mem::take(&mut self.failures);
@@ -73,37 +73,37 @@ impl ScrapeHealth {
             return;
         }
         let (name, host) = (&endpoint.key.name, &endpoint.metrics_host);
-        if before == State::Untried && state == (State::Loaded { missing: 0 }) {
+        if before == ScrapeOutcome::Untried && state == (ScrapeOutcome::Loaded { missing: 0 }) {
             tracing::debug!(endpoint = name, host, "first metrics page read");
             return;
         }
         let Some(repeated) = self.log.note(endpoint, state) else { return };
         let lacks = wanted.names(page.missing);
         match state {
-            State::NoReadings => tracing::warn!(
+            ScrapeOutcome::NoReadings => tracing::warn!(
                 endpoint = name,
                 host,
                 lacks,
                 repeated,
                 "metrics page has no load series; check the endpoint's engine type"
             ),
-            State::Loaded { missing } if 0 < missing => tracing::warn!(
+            ScrapeOutcome::Loaded { missing } if 0 < missing => tracing::warn!(
                 endpoint = name,
                 host,
                 lacks,
                 repeated,
                 "metrics page lacks series that the engine should export; their values stay unknown"
             ),
-            State::Loaded { .. } => {
+            ScrapeOutcome::Loaded { .. } => {
                 tracing::info!(endpoint = name, host, failures, "metrics page complete again");
             }
-            State::Untried | State::Failed(_) => {}
+            ScrapeOutcome::Untried | ScrapeOutcome::Failed(_) => {}
         }
     }
 
     pub(super) fn on_error(&mut self, endpoint: &PoolEndpoint, error: &FetchError) {
         self.failures = self.failures.saturating_add(1);
-        let state = State::Failed(error.reason());
+        let state = ScrapeOutcome::Failed(error.reason());
         let before = std::mem::replace(&mut self.state, state);
         let repeated = if state == before { None } else { self.log.note(endpoint, state) };
         let (endpoint, host) = (&endpoint.key.name, &endpoint.metrics_host);
@@ -154,7 +154,7 @@ mod tests {
             health.on_page(&one, &page(), &Wanted::new(&EngineMetrics::default()));
             health.on_error(&one, &FetchError::TimedOut(Duration::from_secs(1)));
         }
-        let refused = State::Failed("connect");
+        let refused = ScrapeOutcome::Failed("connect");
         assert_eq!(log.note(&one, refused), None);
         assert_eq!(log.note(&endpoint("b", 1), refused), Some(0));
     }
@@ -165,7 +165,7 @@ mod tests {
         let mut health = ScrapeHealth::new(log.clone());
         health.on_error(&one, &FetchError::Connect(ErrorKind::ConnectionRefused.into()));
         health.on_error(&one, &FetchError::Status(StatusCode::NOT_FOUND));
-        assert_eq!(log.note(&one, State::Failed("status")), None);
-        assert_eq!(log.note(&one, State::Failed("timeout")), Some(0));
+        assert_eq!(log.note(&one, ScrapeOutcome::Failed("status")), None);
+        assert_eq!(log.note(&one, ScrapeOutcome::Failed("timeout")), Some(0));
     }
 }

@@ -37,7 +37,7 @@ use super::{
     health::{ScrapeHealth, ScrapeLog},
     metrics::ScrapeMetrics,
     page::{self, ScrapedPage},
-    schedule::{ScrapeSchedule, ScrapeTicks},
+    schedule::ScrapeTicks,
     target::ScrapeTarget,
     wanted::Wanted,
 };
@@ -45,7 +45,7 @@ use crate::pool::{NewestLoad, book::BookMessage};
 
 /// The messages of the parent of the scrapers.
 #[derive(Debug)]
-pub enum Msg {
+pub enum ScrapersMessage {
     /// Endpoints joined, left or changed in more than their load, or this replica's share of them changed.
     DutyChanged,
     /// The scraper of this page is to be started again.
@@ -59,7 +59,7 @@ pub struct Scrapers;
 
 /// What scrapers need to know.
 #[derive(Clone, Debug)]
-pub struct Arguments {
+pub struct ScrapersArguments {
     pub source: PageSource,
     pub extractor: Arc<MetricsExtractor>,
     /// When endpoints are scraped.
@@ -79,9 +79,9 @@ pub struct Arguments {
 
 /// The scrapers.
 #[derive(Debug)]
-pub struct State {
-    arguments: Arguments,
-    scrapers: Children<ScraperKey, Msg>,
+pub struct ScrapersState {
+    arguments: ScrapersArguments,
+    scrapers: Children<ScraperKey, ScrapersMessage>,
     _watch: OwnedTask,
 }
 
@@ -114,15 +114,15 @@ impl fmt::Display for ScraperKey {
 }
 
 impl Actor for Scrapers {
-    type Msg = Msg;
-    type State = State;
-    type Arguments = Arguments;
+    type Msg = ScrapersMessage;
+    type State = ScrapersState;
+    type Arguments = ScrapersArguments;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<Msg>,
-        arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
+        myself: ActorRef<ScrapersMessage>,
+        arguments: ScrapersArguments,
+    ) -> Result<ScrapersState, ActorProcessingErr> {
         let (mut members, mut duty) = (arguments.view.membership(), arguments.duty.subscribe());
         members.mark_changed();
         let scrapers = myself.clone();
@@ -132,43 +132,44 @@ impl Actor for Scrapers {
                     changed = members.changed() => changed,
                     changed = duty.changed() => changed,
                 };
-                if changed.is_err() || scrapers.cast(Msg::DutyChanged).is_err() {
+                if changed.is_err() || scrapers.cast(ScrapersMessage::DutyChanged).is_err() {
                     return;
                 }
             }
         };
-        let watch = OwnedTask::start(&myself, watch, || Msg::WatchEnded);
-        let scrapers = Children::new(myself, Msg::RestartDue, arguments.supervision.clone());
-        Ok(State { arguments, scrapers, _watch: watch })
+        let watch = OwnedTask::start(&myself, watch, || ScrapersMessage::WatchEnded);
+        let scrapers =
+            Children::new(myself, ScrapersMessage::RestartDue, arguments.supervision.clone());
+        Ok(ScrapersState { arguments, scrapers, _watch: watch })
     }
 
     async fn handle(
         &self,
-        _myself: ActorRef<Msg>,
-        msg: Msg,
-        state: &mut State,
+        _myself: ActorRef<ScrapersMessage>,
+        msg: ScrapersMessage,
+        state: &mut ScrapersState,
     ) -> Result<(), ActorProcessingErr> {
         match msg {
-            Msg::DutyChanged => {
+            ScrapersMessage::DutyChanged => {
                 let view = state.arguments.view.load_full();
                 state.follow(&view).await
             }
-            Msg::RestartDue(scraper) => Ok(state.scrapers.restart(scraper).await?),
-            Msg::WatchEnded => Err("the watch of the view ended".into()),
+            ScrapersMessage::RestartDue(scraper) => Ok(state.scrapers.restart(scraper).await?),
+            ScrapersMessage::WatchEnded => Err("the watch of the view ended".into()),
         }
     }
 
     async fn handle_supervisor_evt(
         &self,
-        _myself: ActorRef<Msg>,
+        _myself: ActorRef<ScrapersMessage>,
         event: SupervisionEvent,
-        state: &mut State,
+        state: &mut ScrapersState,
     ) -> Result<(), ActorProcessingErr> {
         Ok(state.scrapers.on_event(event)?)
     }
 }
 
-impl State {
+impl ScrapersState {
     /// Runs a scraper for each ready endpoint of `view` that is this replica's to scrape, and no other.
     async fn follow(&mut self, view: &View) -> Result<(), ActorProcessingErr> {
         let duty = Arc::clone(&self.arguments.duty.borrow());
@@ -196,70 +197,52 @@ impl State {
     }
 }
 
-impl Arguments {
+impl ScrapersArguments {
     fn scraper(
         &self,
         Member { endpoint, sample, .. }: &Member,
     ) -> Result<ChildSpec, ActorProcessingErr> {
         let engine = self.extractor.engine_of(&endpoint.labels);
         let engine = engine.ok_or("the default engine is not among the engines")?;
-        let arguments = ScraperArguments {
+        let scraper = EndpointScraper {
             endpoint: Arc::clone(endpoint),
             wanted: Wanted::new(engine),
             source: self.source.of_engine(engine, endpoint),
-            schedule: self.ticks.schedule(endpoint.slot),
-            pace: self.pace.clone(),
             sampled_at: sample.as_ref().map(|sample| sample.sampled_at),
-            book: self.book.clone(),
-            attempts: self.attempts.clone(),
-            metrics: self.metrics.clone(),
-            log: self.log.clone(),
-            connections: self.connections.clone(),
         };
-        let scrape = move || run(arguments.clone());
+        let shared = self.clone();
+        let scrape = move || scrape(scraper.clone(), shared.clone());
         Ok(ChildSpec::worker("scraper", Policy::ONE_OF_MANY, scrape))
     }
 }
 
-/// What a scraper starts with.
+/// A worker that fetches one endpoint's metrics page at every tick and sends the load to the endpoint book. It owns the
+/// connection, and restarts without state: the next page holds everything.
 #[derive(Clone)]
-struct ScraperArguments {
+struct EndpointScraper {
     endpoint: Arc<PoolEndpoint>,
     wanted: Wanted,
     source: PageSource,
-    schedule: ScrapeSchedule,
-    pace: ScrapePace,
     /// When the endpoint was last sampled, by any replica.
     sampled_at: Option<Instant>,
-    book: Intake<BookMessage>,
-    /// Receives the attempts that brought no load.
-    attempts: Intake<ScrapeAttempt>,
-    metrics: ScrapeMetrics,
-    log: ScrapeLog,
-    connections: ScrapeConnections,
 }
 
 /// Scrapes until it is aborted. An endpoint whose metrics host cannot be parsed keeps an unknown load.
-async fn run(arguments: ScraperArguments) {
-    let (endpoint, source) = (&arguments.endpoint, &arguments.source);
+async fn scrape(scraper: EndpointScraper, shared: ScrapersArguments) {
+    let EndpointScraper { endpoint, wanted, source, sampled_at } = scraper;
+    let ScrapersArguments { ticks, pace, book, attempts, metrics, log, connections, .. } = shared;
     let host = &endpoint.metrics_host;
     let Some(target) = ScrapeTarget::parse(host, source.port) else {
         let endpoint = &endpoint.key.name;
         tracing::error!(endpoint, host, "metrics host is not host:port; load unknown");
         return pending().await;
     };
-    let (pace, connections) = (arguments.pace.clone(), arguments.connections.clone());
-    scrape(Fetcher::new(source.clone(), target, pace, connections), arguments).await;
-}
-
-async fn scrape(mut pages: Fetcher, arguments: ScraperArguments) {
-    let ScraperArguments { endpoint, wanted, schedule, pace, sampled_at, book, attempts, .. } =
-        arguments;
-    let ScraperArguments { metrics, log, connections, .. } = arguments;
+    let mut pages = Fetcher::new(source, target, pace.clone(), connections.clone());
+    let schedule = ticks.schedule(endpoint.slot);
     let newest = NewestLoad::default();
     let mut health = ScrapeHealth::new(log);
     let report = |failures, at| {
-        // Attempts matter to other replicas alone. Where nothing takes them, there are none.
+        // Only other replicas need attempts. Without peers, they are dropped.
         let _ = attempts.offer(ScrapeAttempt { endpoint: Arc::clone(&endpoint), at, failures });
     };
     let mut next = schedule.first(clock::now(), sampled_at);

@@ -56,11 +56,11 @@ impl<'a> Label<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct LineLabels<'a> {
     rest: &'a [u8],
-    state: State,
+    state: LabelsPosition,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum LabelsPosition {
     /// A label or `}` comes next.
     Open,
     /// A comma or `}` comes next.
@@ -73,8 +73,8 @@ impl<'a> LineLabels<'a> {
     /// `rest` is the line after the family's name. It begins with `{` if there are labels.
     pub(super) fn new(rest: &'a [u8]) -> Self {
         match skip_blanks(rest) {
-            [b'{', inside @ ..] => Self { rest: inside, state: State::Open },
-            bare => Self { rest: bare, state: State::Closed },
+            [b'{', inside @ ..] => Self { rest: inside, state: LabelsPosition::Open },
+            bare => Self { rest: bare, state: LabelsPosition::Closed },
         }
     }
 
@@ -82,7 +82,7 @@ impl<'a> LineLabels<'a> {
     pub(super) fn end(&self) -> Option<&'a [u8]> {
         let mut walk = self.clone();
         while walk.next().is_some() {}
-        (walk.state == State::Closed).then_some(walk.rest)
+        (walk.state == LabelsPosition::Closed).then_some(walk.rest)
     }
 
     /// The value of the label `name`; `None` if it is absent or not UTF-8.
@@ -92,7 +92,7 @@ impl<'a> LineLabels<'a> {
 
     fn step(&mut self) -> Option<Label<'a>> {
         let mut rest = skip_blanks(self.rest);
-        if self.state == State::AfterLabel {
+        if self.state == LabelsPosition::AfterLabel {
             match rest {
                 [b',', behind @ ..] => rest = skip_blanks(behind),
                 [b'}', ..] => {}
@@ -101,7 +101,7 @@ impl<'a> LineLabels<'a> {
         }
         if let [b'}', behind @ ..] = rest {
             self.rest = behind;
-            self.state = State::Closed;
+            self.state = LabelsPosition::Closed;
             return None;
         }
         let equals = memchr(b'=', rest)?;
@@ -115,7 +115,7 @@ impl<'a> LineLabels<'a> {
         };
         let close = closing_quote(quoted)?;
         self.rest = quoted.get(close + 1..)?;
-        self.state = State::AfterLabel;
+        self.state = LabelsPosition::AfterLabel;
         Some(Label { name, raw: quoted.get(..close)? })
     }
 }
@@ -124,12 +124,12 @@ impl<'a> Iterator for LineLabels<'a> {
     type Item = Label<'a>;
 
     fn next(&mut self) -> Option<Label<'a>> {
-        if matches!(self.state, State::Closed | State::Broken) {
+        if matches!(self.state, LabelsPosition::Closed | LabelsPosition::Broken) {
             return None;
         }
         let label = self.step();
-        if label.is_none() && self.state != State::Closed {
-            self.state = State::Broken;
+        if label.is_none() && self.state != LabelsPosition::Closed {
+            self.state = LabelsPosition::Broken;
         }
         label
     }

@@ -27,7 +27,7 @@ pub(super) struct Problem {
     has_consequences: bool,
 }
 
-/// What problems follow from and a status does not show.
+/// What is needed to find problems, besides the status.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     /// Replicas beside this one that are no peers of it.
@@ -40,7 +40,7 @@ pub(super) struct Facts {
     pub(super) ignored: Vec<String>,
     /// This replica could not apply an entry.
     pub(super) is_stopped: bool,
-    /// Resources of which the API server does not tell.
+    /// Resources that cannot be watched at the API server.
     pub(super) unheard: Vec<(String, UnheardReason)>,
     /// Models whose objective does not exist, with its name.
     pub(super) objectives: Vec<(String, String)>,
@@ -242,7 +242,7 @@ fn several(count: usize, first: &EndpointStatus) -> String {
 /// Log entries that picks may lag behind before it counts as a problem: some seconds under load.
 const LAG_MAX: u64 = 100;
 
-/// Refusals shown. More of them hardly say more.
+/// Refusals shown at most. More would add little.
 const REFUSALS_MAX: usize = 4;
 
 /// Adds the problems of the cluster to `found`.
@@ -342,7 +342,7 @@ fn peers(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
     let takes_part = |address: &str| {
         cluster.replicas.iter().any(|one| one.alive && one.address.as_deref() == Some(address))
     };
-    // What refuses, is refused or takes part is not silent.
+    // A peer that refuses, is refused or takes part is not silent.
     let answers = |address: &str| {
         takes_part(address) || facts.refusals.iter().any(|(peer, _)| is_of(address, peer))
     };

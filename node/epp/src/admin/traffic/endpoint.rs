@@ -9,10 +9,10 @@ use convoy_picking::endpoints::{
 use super::sums::{CASES_MIN, TrafficSums, expected, is_unusual};
 use crate::admin::attention::{Problem, ProblemKind, kinds};
 
-/// Looks in a row that make a state more than a moment.
+/// Looks in a row after which a state counts as lasting.
 const LASTING_LOOKS: u32 = 3;
 
-/// A restart is told for a minute.
+/// A restart is reported for a minute.
 const RESTART_LOOKS: u32 = 15;
 
 /// An endpoint with a problem loses its requests, and with them the evidence. So the problem stays until it has given
@@ -40,11 +40,11 @@ pub(super) struct EndpointHistory {
     counted: TrafficSums,
     /// What changes on the metrics page of an engine that works.
     progress: Option<[Option<f64>; 2]>,
-    /// Looks in a row in which it was so.
+    /// Looks in a row in which the endpoint was stalled, full, or had a pile of requests.
     stalled_looks: u32,
     full_looks: u32,
     piled_looks: u32,
-    /// Looks for which these are still told.
+    /// Looks for which these are still reported.
     restart_looks: u32,
     lingering: Option<(Problem, u32)>,
 }
@@ -73,7 +73,7 @@ impl EndpointHistory {
         }
     }
 
-    /// Forgets everything if another engine has the address, and says so.
+    /// Forgets everything if another engine has the address, and returns whether it did.
     pub(super) fn begins_anew(&mut self, member: &Member) -> bool {
         if self.endpoint.in_flight.same(&member.endpoint.in_flight) {
             return false;

@@ -61,7 +61,7 @@ pub(super) struct TrafficFindings {
 /// What is kept from one look to the next.
 #[derive(Debug, Default)]
 pub(super) struct TrafficJudge {
-    /// What each of the last looks found added.
+    /// What was counted between each of the last looks and the one before.
     looks: VecDeque<TrafficWindow>,
     endpoints: BTreeMap<SocketAddr, EndpointHistory>,
     faults: TrafficSums,
@@ -138,7 +138,7 @@ impl TrafficWindow {
     }
 }
 
-/// The weight of one look in what is usual, which so is of the last ten minutes.
+/// The weight of one look in the moving average, which therefore covers about ten minutes.
 const LOOK_WEIGHT: f64 = 1.0 / 150.0;
 
 /// The same while errors have risen: they become usual after twenty minutes, when an alert has long fired.
@@ -193,7 +193,7 @@ impl UsualTraffic {
         let requests = errors.max(pool.of(AnswerSum::Sent) + refused);
         let mut found = Vec::from_iter(ignored_picks(window, pool));
         for (fault, kind, what) in FAULTS {
-            // A port scan beside much traffic is no gateway.
+            // A port scan beside much traffic must not count as a broken gateway.
             let count = window.gateways.faults(fault);
             if CASES_MIN.max(requests / 50) <= count {
                 found.push(kind.problem(format!("{count} {what}")));
@@ -227,7 +227,7 @@ impl UsualTraffic {
     }
 }
 
-/// A gateway goes its own way if it passes over endpoints that it does reach, or over all.
+/// A gateway ignores picks if it bypasses endpoints that it can reach, or all of them.
 fn ignored_picks(window: &TrafficWindow, pool: &TrafficSums) -> Option<Problem> {
     let is_reached =
         |sums: &&TrafficSums| 0 < sums.of(AnswerSum::Substituted) || pool.responses() == 0;

@@ -1,4 +1,4 @@
-//! Sums of what happened within some time, and when a share of them is no chance.
+//! Sums of what happened within some time, and when a share of them is too large to be chance.
 
 use convoy_picking::endpoints::{AnswerSum, InFlight, LATE_STEPS};
 use convoy_proto::admin::TrafficFigures;
@@ -83,7 +83,7 @@ impl TrafficSums {
 /// One or two requests go wrong now and then.
 pub(super) const CASES_MIN: u64 = 3;
 
-/// Fewer than one request in twenty need nobody at night.
+/// Fewer than one request in twenty is no reason to wake anybody.
 const SHARE_MIN: f64 = 0.05;
 
 /// Chance passes for a problem less than once in e to the power of this: 22,000 comparisons.

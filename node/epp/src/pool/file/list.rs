@@ -178,7 +178,7 @@ fn read_metrics_host(entry: &mut Mapping<'_>) -> Result<MetricsHost, Fault> {
         return Err(refused());
     }
     let port = authority.port().map(|port| port.as_u16());
-    // What stands behind a colon and is no number is parsed as no port.
+    // The parser ignores a port that is not a number.
     if port == Some(0) || (port.is_none() && text != authority.host()) {
         return Err(refused());
     }
@@ -190,7 +190,7 @@ fn read_labels(entry: &mut Mapping<'_>) -> Result<BTreeMap<String, String>, Faul
     entry.mapping("labels")?.into_entries().map(label).collect()
 }
 
-/// Faults that are named. The others are counted: a file with so many is another file.
+/// Faults named at most. The others are counted: a file with so many is probably the wrong file.
 const NAMED_MAX: usize = 20;
 
 /// Every fault of a file, each with its line.
