@@ -14,7 +14,7 @@ use crate::{
     objects::{InferencePool, Kind, KindGroup, Pod},
     policies::{POLICY_KINDS, PolicyIndex, PolicyObject},
     pool::PoolIndex,
-    watch::{Listener, Update, Watched, follow},
+    watch::{Update, Watched, follow},
 };
 
 pub use crate::{policies::PoolIdentity, watch::WatchFailure};

@@ -28,5 +28,3 @@ mod history;
 pub use history::{History, Moment, historian};
 
 mod picks;
-
-mod queue;

@@ -1,7 +1,6 @@
 //! The connections and routes of the admin port.
 
 use std::{
-    convert::Infallible,
     net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
@@ -14,8 +13,7 @@ use convoy_replication::links::unix_time;
 use convoy_system::{chain, clock};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::Full;
-use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::{Request, body::Incoming};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
@@ -28,16 +26,13 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::gather::{PICKS_TOPIC, Sources};
-use crate::listening::{Port, ServeConnection};
+use crate::listening::{Port, ServeConnection, serve_http};
 
 /// Enough for several operators, whose browsers keep connections open.
 const CONNECTIONS_MAX: usize = 32;
 
 /// For a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The largest request head.
-const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// The admin port. With `credentials`, clients must present a certificate of the same authority.
 pub fn port(
@@ -51,7 +46,7 @@ pub fn port(
         Box::pin(async move {
             match credentials {
                 Some(credentials) => secure(socket, &credentials, sources).await,
-                None => serve(socket, sources, false).await,
+                None => serve_http(socket, |request| answer(sources.clone(), request, false)).await,
             }
         })
     });
@@ -73,25 +68,14 @@ async fn secure(
     }
     let secured = TlsAcceptor::from(credentials.to_operators()).accept(socket);
     match timeout(HANDSHAKE_TIMEOUT, secured).await {
-        Ok(Ok(socket)) => serve(socket, sources, true).await,
+        Ok(Ok(socket)) => {
+            serve_http(socket, |request| answer(sources.clone(), request, true)).await;
+        }
         Ok(Err(error)) => {
             tracing::info!(%error, "the admin port refused a client without the cluster's credentials");
         }
         Err(_late) => {}
     }
-}
-
-/// Serves one connection. Clients that disconnect early are no error.
-async fn serve(socket: impl AsyncRead + AsyncWrite + Unpin, sources: Sources, is_secured: bool) {
-    let answering = service_fn(move |request| {
-        let sources = sources.clone();
-        async move { Ok::<_, Infallible>(answer(sources, request, is_secured).await) }
-    });
-    let _ = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(socket), answering)
-        .await;
 }
 
 /// Refuses a request, or routes it. Of its headers, only `Host` is used.

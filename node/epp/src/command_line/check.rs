@@ -585,7 +585,7 @@ fn reach(
 ) -> Result<Reach, CommandLineError> {
     let ClusterFlags { listen, advertise, size, .. } = flags;
     let expected = "an address such as [::]:9010";
-    let listen: std::net::SocketAddr =
+    let listen: SocketAddr =
         listen.parse().map_err(|_| refused("cluster-listen", listen, expected))?;
     let advertised = match (advertise.as_str(), &environment.host) {
         ("", Some(host)) if host.contains(':') => format!("[{host}]:{}", listen.port()),

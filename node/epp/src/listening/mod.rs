@@ -7,11 +7,17 @@
 //!
 //! At the bound on connections, the oldest is closed for the next one: one client cannot exhaust the port.
 
-use std::{collections::VecDeque, fmt, pin::Pin, sync::Arc};
+use std::{collections::VecDeque, convert::Infallible, fmt, sync::Arc};
 
+use bytes::Bytes;
 use convoy_serving::accept::Acceptor;
 use convoy_supervision::{ChildSpec, Policy};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http_body_util::Full;
+use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     task::{AbortHandle, JoinSet},
 };
@@ -20,11 +26,12 @@ mod timeout_stream;
 
 pub use timeout_stream::TimeoutStream;
 
-/// Serves one connection to its end.
-pub type ServeConnection = Arc<dyn Fn(TimeoutStream<TcpStream>) -> ServedConnection + Send + Sync>;
+/// The largest head of an HTTP request.
+const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// A connection being served.
-pub type ServedConnection = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// Serves one connection to its end.
+pub type ServeConnection =
+    Arc<dyn Fn(TimeoutStream<TcpStream>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A port and how its connections are served.
 #[derive(Clone)]
@@ -62,6 +69,19 @@ async fn serve(port: Port) {
         }
         open.push_back(connections.spawn((port.serve)(TimeoutStream::new(socket))));
     }
+}
+
+/// Serves HTTP/1.1 on `socket` until the client leaves, which is no error.
+pub async fn serve_http<F: Future<Output = Response<Full<Bytes>>>>(
+    socket: impl AsyncRead + AsyncWrite + Unpin,
+    answer: impl Fn(Request<Incoming>) -> F,
+) {
+    let answering = service_fn(move |request| answer(request).map(Ok::<_, Infallible>));
+    let _ = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(socket), answering)
+        .await;
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The metrics page, and the port that serves it.
 
 use std::{
-    convert::Infallible,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -14,24 +13,16 @@ use hyper::{
     Method, Request, Response, StatusCode,
     body::Incoming,
     header::{CONTENT_TYPE, WWW_AUTHENTICATE},
-    server::conn::http1,
-    service::service_fn,
 };
-use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::{encoding::text::encode, registry::Registry};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
-    sync::Mutex,
-    task::spawn_blocking,
-};
+use tokio::{net::TcpListener, sync::Mutex, task::spawn_blocking};
 
 use super::{
     exposition::{self, OlderNames, PageForm},
     page_tls::PageTls,
     readers::{PATH, PageReaders},
 };
-use crate::listening::{Port, ServeConnection};
+use crate::listening::{Port, ServeConnection, serve_http};
 
 /// The page. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -55,9 +46,6 @@ const CONNECTIONS_MAX: usize = 8;
 
 /// Rendering takes at most a fifth of a core, however many clients ask.
 const RENDERING_SHARE: u32 = 5;
-
-/// Bytes of a request that are buffered.
-const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 impl PublishedPage {
     /// Shows `registry` from here on. Earlier requests are answered with 503.
@@ -154,30 +142,14 @@ pub fn port(
     let serve: ServeConnection = Arc::new(move |socket| {
         let (page, readers, tls) = (page.clone(), readers.clone(), tls.clone());
         Box::pin(async move {
-            let Some(tls) = tls else { return serve(socket, page, readers).await };
+            let answer = |request| page.clone().answer(request, readers.clone());
+            let Some(tls) = tls else { return serve_http(socket, answer).await };
             if let Some(socket) = tls.accept(socket).await {
-                serve(socket, page, readers).await;
+                serve_http(socket, answer).await;
             }
         })
     });
     Port { name: "metrics-port", listener, connections_max: CONNECTIONS_MAX, serve }
-}
-
-async fn serve(
-    socket: impl AsyncRead + AsyncWrite + Unpin,
-    page: PublishedPage,
-    readers: PageReaders,
-) {
-    let answer = service_fn(move |request| {
-        let (page, readers) = (page.clone(), readers.clone());
-        async move { Ok::<_, Infallible>(page.answer(request, readers).await) }
-    });
-    // A scraper that disconnects needs no handling.
-    let _ = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .max_buf_size(REQUEST_BYTES_MAX)
-        .serve_connection(TokioIo::new(socket), answer)
-        .await;
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@
 
 pub mod list;
 
-mod difference;
 mod load;
 
 use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
     future::pending,
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
@@ -16,15 +17,13 @@ use std::{
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     endpoints::{
-        EndpointSource, PoolEvent, SourceListener, SourceTask, SourceUnusable, SourceUpdate,
+        EndpointSource, ListedEndpoint, PoolEvent, SourceListener, SourceTask, SourceUnusable,
+        SourceUpdate,
     },
     registry::{Plugin, PluginRole},
 };
 
-use self::{
-    difference::ListDifference,
-    load::{FileChange, watch},
-};
+use self::load::{FileChange, watch};
 
 pub use load::{FILE_BYTES_MAX, LoadError, Loaded, load};
 
@@ -137,6 +136,48 @@ impl FileChanges {
         } else {
             tracing::info!(%path, endpoints, added, removed, changed, "endpoints file read");
         }
+    }
+}
+
+/// Endpoints named at most. The others are counted.
+const NAMED_MAX: usize = 8;
+
+/// The endpoints that were added, removed and changed; each empty if there are none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct ListDifference {
+    added: String,
+    removed: String,
+    changed: String,
+}
+
+impl ListDifference {
+    fn new(before: &[ListedEndpoint], after: &[ListedEndpoint]) -> Self {
+        let by_key = |listed: &'_ [ListedEndpoint]| {
+            listed.iter().map(|endpoint| (endpoint.key.clone(), endpoint.clone())).collect()
+        };
+        let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (by_key(before), by_key(after));
+        let other = |endpoint: &&ListedEndpoint| {
+            old.get(&endpoint.key).is_some_and(|before| before != *endpoint)
+        };
+        Self {
+            added: named(new.values().filter(|endpoint| !old.contains_key(&endpoint.key))),
+            removed: named(old.values().filter(|endpoint| !new.contains_key(&endpoint.key))),
+            changed: named(new.values().filter(other)),
+        }
+    }
+}
+
+fn named<'a>(mut endpoints: impl Iterator<Item = &'a ListedEndpoint>) -> String {
+    let mut text = String::new();
+    for endpoint in endpoints.by_ref().take(NAMED_MAX) {
+        let comma = if text.is_empty() { "" } else { ", " };
+        let key = &endpoint.key;
+        write!(text, "{comma}{}/{} ({})", key.namespace, key.name, key.address)
+            .expect("writing to a string cannot fail");
+    }
+    match endpoints.count() {
+        0 => text,
+        more => format!("{text} and {more} more"),
     }
 }
 

@@ -34,22 +34,57 @@ impl PoolGauges {
     }
 }
 
-/// A gauge's name before the prefix `llm_d_epp_`, its current name without that prefix, and its help text.
-struct GaugeNames {
-    legacy: Option<&'static str>,
-    current: &'static str,
-    help: &'static str,
+/// A number that each endpoint reports, of which the pool has a mean and a standard deviation.
+struct PoolQuantity {
+    /// The end of the gauges' names.
+    name: &'static str,
+    read: fn(&ProjectedLoad<'_>) -> Option<f64>,
+    mean_help: &'static str,
+    deviation_help: &'static str,
 }
+
+const QUANTITIES: [PoolQuantity; 3] = [
+    PoolQuantity {
+        name: "kv_cache_utilization",
+        read: |load| load.kv_used_ratio(),
+        mean_help: "The average kv cache utilization for an inference server pool.",
+        deviation_help: "How far kv cache utilization differs between model servers of the pool.",
+    },
+    PoolQuantity {
+        name: "queue_size",
+        read: |load| load.waiting_requests().map(f64::from),
+        mean_help: "The average number of requests pending in the model server queue.",
+        deviation_help: "How far queue sizes differ between model servers of the pool.",
+    },
+    PoolQuantity {
+        name: "running_requests",
+        read: |load| load.running_requests().map(f64::from),
+        mean_help: "The average number of running requests across model servers in the pool.",
+        deviation_help: "How far running requests differ between model servers of the pool.",
+    },
+];
 
 impl Collector for PoolGauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let view = self.view.load();
         let fresh = Fresh::of(&view, clock::now(), self.load_age_max);
-        for (named, value) in fresh.summary() {
-            if let Some(value) = value {
-                self.encode_one(&mut encoder, &named, value)?;
-            }
+        let spreads = QUANTITIES.iter().filter_map(|quantity| {
+            let values = fresh.0.iter().filter_map(|(_, load)| (quantity.read)(load));
+            Some((quantity, Spread::of(values)?))
+        });
+        let spreads: Vec<_> = spreads.collect();
+        for (PoolQuantity { name, mean_help, .. }, spread) in &spreads {
+            let name = format!("average_{name}");
+            self.encode_one(&mut encoder, &name, Some(&name), mean_help, spread.mean)?;
         }
+        for (PoolQuantity { name, deviation_help, .. }, spread) in &spreads {
+            let name = format!("std_dev_{name}");
+            self.encode_one(&mut encoder, &name, None, deviation_help, spread.deviation)?;
+        }
+        #[expect(clippy::cast_precision_loss, reason = "pools are far smaller than 2^52")]
+        let ready = fresh.0.len() as f64;
+        let help = "The number of ready endpoints in the inference server pool.";
+        self.encode_one(&mut encoder, "ready_endpoints", Some("ready_pods"), help, ready)?;
         if let Some(age) = fresh.oldest(clock::now()) {
             let help = "Age of the oldest load that counts, in seconds.";
             let name = "convoy_load_age_max_seconds";
@@ -84,18 +119,21 @@ impl Collector for PoolGauges {
 }
 
 impl PoolGauges {
+    /// Writes a gauge as `llm_d_epp_{current}`, and as `inference_pool_{legacy}` if it has an older name.
     fn encode_one(
         &self,
         encoder: &mut DescriptorEncoder<'_>,
-        named: &GaugeNames,
+        current: &str,
+        legacy: Option<&str>,
+        help: &str,
         value: f64,
     ) -> Result<(), Error> {
-        let GaugeNames { legacy, current, help } = named;
         let labels = [("name", self.pool.as_str())];
         let current_name = format!("llm_d_epp_{current}");
         if let Some(legacy) = legacy {
             let help = format!("[ALPHA] [Deprecated: Use {current_name}] {help}");
-            let mut family = encoder.encode_descriptor(legacy, &help, None, MetricType::Gauge)?;
+            let name = format!("inference_pool_{legacy}");
+            let mut family = encoder.encode_descriptor(&name, &help, None, MetricType::Gauge)?;
             ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
         }
         let help = format!("[ALPHA] {help}");
@@ -117,78 +155,6 @@ impl<'v> Fresh<'v> {
     fn oldest(&self, now: Instant) -> Option<Duration> {
         let samples = self.0.iter().filter_map(|(member, _)| member.sample.as_deref());
         samples.map(|sample| now.saturating_duration_since(sample.sampled_at)).max()
-    }
-
-    fn summary(&self) -> [(GaugeNames, Option<f64>); 7] {
-        let kv = Spread::of(self.0.iter().filter_map(|(_, load)| load.kv_used_ratio()));
-        let known = |count: fn(&ProjectedLoad<'v>) -> Option<u32>| {
-            Spread::of(self.0.iter().filter_map(|(_, load)| count(load).map(f64::from)))
-        };
-        let waiting = known(ProjectedLoad::waiting_requests);
-        let running = known(ProjectedLoad::running_requests);
-        #[expect(clippy::cast_precision_loss, reason = "pools are far smaller than 2^52")]
-        let ready = self.0.len() as f64;
-        let mean = |spread: &Option<Spread>| spread.as_ref().map(|spread| spread.mean);
-        let deviation = |spread: &Option<Spread>| spread.as_ref().map(|spread| spread.deviation);
-        let named = |legacy, current, help| GaugeNames { legacy, current, help };
-        [
-            (
-                named(
-                    Some("inference_pool_average_kv_cache_utilization"),
-                    "average_kv_cache_utilization",
-                    "The average kv cache utilization for an inference server pool.",
-                ),
-                mean(&kv),
-            ),
-            (
-                named(
-                    Some("inference_pool_average_queue_size"),
-                    "average_queue_size",
-                    "The average number of requests pending in the model server queue.",
-                ),
-                mean(&waiting),
-            ),
-            (
-                named(
-                    Some("inference_pool_average_running_requests"),
-                    "average_running_requests",
-                    "The average number of running requests across model servers in the pool.",
-                ),
-                mean(&running),
-            ),
-            (
-                named(
-                    None,
-                    "std_dev_kv_cache_utilization",
-                    "How far kv cache utilization differs between model servers of the pool.",
-                ),
-                deviation(&kv),
-            ),
-            (
-                named(
-                    None,
-                    "std_dev_queue_size",
-                    "How far queue sizes differ between model servers of the pool.",
-                ),
-                deviation(&waiting),
-            ),
-            (
-                named(
-                    None,
-                    "std_dev_running_requests",
-                    "How far running requests differ between model servers of the pool.",
-                ),
-                deviation(&running),
-            ),
-            (
-                named(
-                    Some("inference_pool_ready_pods"),
-                    "ready_endpoints",
-                    "The number of ready endpoints in the inference server pool.",
-                ),
-                Some(ready),
-            ),
-        ]
     }
 }
 

@@ -40,13 +40,9 @@ mod gauges;
 
 pub use gauges::PoolGauges;
 
-mod set_aside;
+mod endpoint_metrics;
 
-pub use set_aside::{SetAsideMetrics, set_aside};
-
-mod in_flight_gauges;
-
-pub use in_flight_gauges::InFlightGauges;
+pub use endpoint_metrics::{InFlightGauges, SetAsideMetrics, set_aside};
 
 mod speeds;
 

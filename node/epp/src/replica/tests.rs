@@ -282,7 +282,7 @@ async fn a_replica_that_cannot_write_its_log_serves_at_once() {
         (readiness.phase() == LifePhase::Serving).then_some(())
     });
     tokio::select! {
-        refused = serve((log, service.prefixes.as_ref()), readiness, pending()) => {
+        refused = serve(log, service.prefixes.as_ref(), readiness, pending()) => {
             unreachable!("{refused}")
         }
         ready = ready => ready.unwrap(),

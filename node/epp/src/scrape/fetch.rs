@@ -25,8 +25,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::{
-    connections::{DialledSocket, ScrapeConnections},
-    target::ScrapeTarget,
+    connections::{DialledSocket, ScrapeConnections, ScrapeTarget},
     tls::{ScrapeTlsError, client_config},
 };
 

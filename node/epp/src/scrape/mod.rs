@@ -10,8 +10,6 @@ mod schedule;
 
 mod fetch;
 
-mod target;
-
 mod tls;
 
 mod page;

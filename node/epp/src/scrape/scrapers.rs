@@ -32,13 +32,12 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::{sync::watch, time::sleep_until};
 
 use super::{
-    connections::ScrapeConnections,
+    connections::{ScrapeConnections, ScrapeTarget},
     fetch::{Fetcher, PageSource},
     health::{ScrapeHealth, ScrapeLog},
     metrics::ScrapeMetrics,
     page::{self, ScrapedPage},
     schedule::ScrapeTicks,
-    target::ScrapeTarget,
     wanted::Wanted,
 };
 use crate::pool::{NewestLoad, book::BookMessage};
@@ -252,7 +251,7 @@ async fn scrape(scraper: EndpointScraper, shared: ScrapersArguments) {
     loop {
         sleep_until(next.into()).await;
         if permit.is_none() {
-            permit = Some(connections.permit().await);
+            permit = connections.permit().await;
         }
         let (sampled_at, counted) = (clock::now(), endpoint.in_flight.tally());
         let fetched = {

@@ -2,6 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -17,13 +18,22 @@ use opentelemetry_otlp::{
 use opentelemetry_sdk::{
     Resource,
     runtime::Tokio,
-    trace::{Sampler, SdkTracerProvider, span_processor_with_async_runtime::BatchSpanProcessor},
+    trace::{
+        Sampler, SdkTracer, SdkTracerProvider,
+        span_processor_with_async_runtime::BatchSpanProcessor,
+    },
 };
 use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
 };
 use tokio::runtime::Runtime;
+use tracing_opentelemetry::OpenTelemetryLayer;
+use tracing_subscriber::{
+    Layer, Registry,
+    filter::{LevelFilter, Targets},
+    reload,
+};
 
 use super::{TraceSettings, settings::TraceProtocol};
 
@@ -112,7 +122,7 @@ impl TraceExport {
             provider.with_resource(resource()).with_span_processor(processor).build()
         };
         let tracer = provider.tracer("convoy");
-        super::process::export(tracer.clone());
+        export_process_spans(tracer.clone());
         Ok((Self { provider, runtime }, Traces::new(tracer, settings.sampling, &settings.baggage)))
     }
 
@@ -202,4 +212,47 @@ fn resource() -> Resource {
     let is_named =
         named.get(&name).is_some_and(|name| !name.as_str().starts_with("unknown_service"));
     if is_named { named } else { Resource::builder().with_service_name(SERVICE_NAME).build() }
+}
+
+/// Takes spans while it is known where they go.
+type ProcessSpans = Option<OpenTelemetryLayer<Registry, SdkTracer>>;
+
+/// The process has one subscriber, which is there before the configuration is read.
+static SPANS: OnceLock<reload::Handle<ProcessSpans, Registry>> = OnceLock::new();
+
+/// Libraries whose spans concern nobody but their authors.
+const LIBRARIES: [&str; 14] = [
+    "h2",
+    "http",
+    "hyper",
+    "hyper_util",
+    "kube",
+    "log",
+    "openraft",
+    "opentelemetry",
+    "ractor",
+    "rustls",
+    "sled",
+    "tokio",
+    "tonic",
+    "tower",
+];
+
+/// The layer for spans of the process and of plugins. Once the export has begun, they go where those of requests go.
+pub(crate) fn process_layer() -> impl Layer<Registry> + Send + Sync {
+    let (layer, handle) = reload::Layer::new(None);
+    // Only the first subscriber is the process's.
+    let _first = SPANS.set(handle);
+    let silent = LIBRARIES.map(|name| (name, LevelFilter::OFF));
+    layer.with_filter(Targets::new().with_default(LevelFilter::INFO).with_targets(silent))
+}
+
+/// Sends spans by `tracer` from here on.
+fn export_process_spans(tracer: SdkTracer) {
+    let layer = tracing_opentelemetry::layer().with_tracer(tracer);
+    let layer = layer.with_location(false).with_threads(false).with_tracked_inactivity(false);
+    if let Some(handle) = SPANS.get() {
+        // It fails only if the subscriber is gone.
+        let _ = handle.reload(Some(layer));
+    }
 }

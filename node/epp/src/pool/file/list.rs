@@ -1,7 +1,5 @@
 //! The format of the endpoints file: YAML, parsed strictly.
 
-mod policies;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -11,7 +9,10 @@ use std::{
 use convoy_notation::document::{
     Document, DocumentFaults, DocumentLines, DocumentProblem, Fault, Mapping, Node,
 };
-use convoy_picking::{endpoints::EndpointKey, policies::Policies};
+use convoy_picking::{
+    endpoints::EndpointKey,
+    policies::{Policies, Rewrite, WeightedModel},
+};
 
 use crate::pool::ListedEndpoint;
 
@@ -56,7 +57,7 @@ fn read(
     let mut root = faults.keep(document.root().mapping())?;
     let entries = read_entries(document, &mut root);
     let entries = faults.keep(entries).unwrap_or_default();
-    let policies = policies::read(&mut root, faults);
+    let policies = read_policies(&mut root, faults);
     faults.extend(root.unknown_keys());
     let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     let mut listed = Vec::with_capacity(entries.len());
@@ -238,6 +239,83 @@ impl fmt::Display for ListFaults {
         }
         Ok(())
     }
+}
+
+/// Reads `objectives` and `rewrites`, for clusters without the Kubernetes objects that set them.
+fn read_policies(root: &mut Mapping<'_>, faults: &mut DocumentFaults) -> Policies {
+    let mut policies = Policies::default();
+    let mut names = BTreeSet::new();
+    for entry in faults.keep(root.list("objectives")).unwrap_or_default() {
+        let Some(mut entry) = faults.keep(entry.mapping()) else { continue };
+        if let Some((name, priority)) = objective(&mut entry, faults) {
+            if !names.insert(name.clone()) {
+                faults.extend([entry.refuse("name", "a name of its own (it is listed before)")]);
+            }
+            policies.add_objective(name, priority);
+        }
+        faults.extend(entry.unknown_keys());
+    }
+    let mut models = BTreeSet::new();
+    for entry in faults.keep(root.list("rewrites")).unwrap_or_default() {
+        let Some(mut entry) = faults.keep(entry.mapping()) else { continue };
+        if let Some((model, rewrite)) = rewrite(&mut entry, faults) {
+            if !models.insert(model.clone()) {
+                let expected = "a model without another rewrite (it is listed before)";
+                faults.extend([entry.refuse("model", expected)]);
+            }
+            policies.add_rewrite(model, rewrite);
+        }
+        faults.extend(entry.unknown_keys());
+    }
+    policies
+}
+
+// All keys of an entry are read before a fault ends it: one that was not read counts as unknown.
+
+fn objective(entry: &mut Mapping<'_>, faults: &mut DocumentFaults) -> Option<(String, i32)> {
+    let name = required_text(entry, "name", "the name that requests send in their header");
+    let (name, priority) = (faults.keep(name), faults.keep(read_priority(entry)));
+    Some((name?, priority?))
+}
+
+fn read_priority(entry: &mut Mapping<'_>) -> Result<i32, Fault> {
+    let priority = entry.integer("priority")?.map(i32::try_from).transpose();
+    let expected = "a whole number; higher ones are more important";
+    Ok(priority.map_err(|_| entry.refuse("priority", expected))?.unwrap_or(0))
+}
+
+fn rewrite(
+    entry: &mut Mapping<'_>,
+    faults: &mut DocumentFaults,
+) -> Option<(Option<String>, Rewrite)> {
+    let model = faults.keep(entry.text("model").map(|model| model.map(str::to_owned)));
+    let written = faults.keep(entry.list("targets"))?;
+    let mut targets = Vec::with_capacity(written.len());
+    for target in written {
+        let mut target = faults.keep(target.mapping())?;
+        let model = required_text(&mut target, "model", "the model that serves the request");
+        let (model, weight) = (faults.keep(model), faults.keep(target.count("weight", 0)));
+        faults.extend(target.unknown_keys());
+        targets.push(WeightedModel { model: model?, weight: weight? });
+    }
+    let weighted = targets.iter().filter(|target| target.weight.is_some()).count();
+    if weighted != 0 && weighted != targets.len() {
+        faults.extend([entry.refuse("targets", "a weight for every model, or for none")]);
+        return None;
+    }
+    let name = model.clone()?.unwrap_or_else(|| "every model".to_owned());
+    let rewrite = Rewrite::new(name, targets);
+    let rewrite = entry.required("targets", rewrite, "the models that serve the requests");
+    Some((model?, faults.keep(rewrite)?))
+}
+
+fn required_text(
+    entry: &mut Mapping<'_>,
+    key: &'static str,
+    expected: &'static str,
+) -> Result<String, Fault> {
+    let text = entry.text(key)?.filter(|text| !text.is_empty());
+    Ok(entry.required(key, text, expected)?.to_owned())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! The ways in which a file changes, and the lists that the book receives.
 
+mod difference;
+
 use std::{
     os::unix::fs::symlink,
     path::Path,

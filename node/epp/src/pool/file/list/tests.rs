@@ -1,5 +1,7 @@
 //! Lists of endpoints as people write them, right and wrong.
 
+mod policies;
+
 use std::fmt::Write as _;
 
 use super::*;
