@@ -297,7 +297,39 @@ pub fn one_line(error: &(impl std::error::Error + 'static)) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::{io::Read as _, sync::Arc};
+
+    use opentelemetry::trace::TracerProvider as _;
+    use opentelemetry_sdk::trace::SdkTracerProvider;
+    use tracing_opentelemetry::OpenTelemetrySpanExt as _;
+
     use super::*;
+
+    #[test]
+    fn only_lines_within_a_span_carry_its_trace_id() {
+        let (mut reader, writer) = io::pipe().unwrap();
+        let tracer = SdkTracerProvider::builder().build().tracer("test");
+        let lines = tracing_subscriber::fmt::layer()
+            .event_format(LineFormat { encoder: Encoder::Json, time: TimeEncoding::Epoch })
+            .with_writer(Arc::new(writer));
+        let spans = tracing_opentelemetry::layer().with_tracer(tracer);
+        let subscriber = tracing_subscriber::registry().with(spans).with(lines);
+
+        let ids = tracing::subscriber::with_default(subscriber, || {
+            let span = tracing::info_span!("start");
+            span.in_scope(|| tracing::info!("within"));
+            tracing::info!("outside");
+            span.context().span().span_context().clone()
+        });
+
+        let mut buffer = [0; 4096];
+        let length = reader.read(&mut buffer).unwrap();
+        let lines = str::from_utf8(&buffer[..length]).unwrap().lines();
+        let lines: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert_eq!(lines[0]["trace_id"], ids.trace_id().to_string());
+        assert_eq!(lines[0]["span_id"], ids.span_id().to_string());
+        assert_eq!(lines[1].get("trace_id"), None);
+    }
 
     #[test]
     fn libraries_that_log_each_attempt_are_silent_unless_details_are_wanted() {

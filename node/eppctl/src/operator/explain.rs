@@ -178,3 +178,51 @@ fn matched(pick: &PickReport) -> String {
         (Some(_), blocks) => percent(f64::from(held) / f64::from(blocks)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn candidate(endpoint: &str, cost: Option<RequestCostReport>) -> CandidateReport {
+        CandidateReport {
+            endpoint: endpoint.parse().unwrap(),
+            score: 1.0,
+            scores: [].into(),
+            matched_blocks: 0,
+            waiting: None,
+            running: None,
+            kv_used: None,
+            in_flight: 0,
+            cost,
+        }
+    }
+
+    fn text_of(candidates: &[CandidateReport]) -> String {
+        let mut text = String::new();
+        tables(candidates, &[], &mut text, None);
+        text
+    }
+
+    #[test]
+    fn the_cost_table_shows_the_sum_and_each_part() {
+        let cost = RequestCostReport {
+            wait_s: 0.5,
+            read_s: 0.25,
+            busy_s: 0.125,
+            delay_s: 1.0,
+            full_s: 2.0,
+        };
+        let text = text_of(&[candidate("10.0.0.1:8000", Some(cost))]);
+        let (_, table) = text.split_once("seconds that the request costs there:\n").unwrap();
+        let expected = [
+            "CANDIDATE       COST   WAIT   READ  BUSY POOL  DELAYS  FULL CACHE",
+            "10.0.0.1:8000  3.875  0.500  0.250      0.125   1.000       2.000",
+        ];
+        assert_eq!(table.lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn there_is_no_cost_table_unless_a_scorer_goes_by_cost() {
+        assert!(!text_of(&[candidate("10.0.0.1:8000", None)]).contains("COST"));
+    }
+}

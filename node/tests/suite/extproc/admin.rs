@@ -261,7 +261,7 @@ fn names(value: &serde_json::Value, path: &str, found: &mut BTreeSet<String>) {
 #[tokio::test]
 async fn the_document_names_every_field() {
     let document = include_str!("../../../../docs/admin-port.md");
-    let picker = Picker::start(Setup::default()).await;
+    let picker = Picker::start(Setup { plugins: &["cost-scorer"], ..Setup::default() }).await;
     ask(&picker, "one").await;
     for path in ["/v1/status", "/v1/picks", "/v1/history"] {
         let answer: serde_json::Value =
