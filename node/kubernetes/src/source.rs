@@ -123,14 +123,14 @@ pub enum WatchUpdate {
 
 /// What the watches send to [`WatchedPool`].
 #[derive(Debug)]
-enum Heard {
+pub(crate) enum Heard {
     Pool(Kind, Update<InferencePool>),
     Pods(Update<Pod>),
     Policy(Kind, Update<PolicyObject>),
 }
 
 /// Everything that the watches have reported. It does no I/O, and calls `tell` with each change.
-struct WatchedPool<T> {
+pub(crate) struct WatchedPool<T> {
     pool: PoolIndex,
     policies: PolicyIndex,
     /// `None` until they were told.
@@ -148,7 +148,11 @@ struct WatchedPool<T> {
 }
 
 impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
-    fn new(settings: &SourceSettings, selector: watch::Sender<Option<String>>, tell: T) -> Self {
+    pub(crate) fn new(
+        settings: &SourceSettings,
+        selector: watch::Sender<Option<String>>,
+        tell: T,
+    ) -> Self {
         let mut pool = PoolIndex::new(settings.namespace.clone());
         let identity = match &settings.endpoints {
             PodChoice::Pool(identity) => identity.clone(),
@@ -175,7 +179,7 @@ impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
     }
 
     /// Takes in what a watch heard, and tells what follows from it.
-    fn on(&mut self, heard: Heard) {
+    pub(crate) fn on(&mut self, heard: Heard) {
         match heard {
             Heard::Pool(kind, update) => self.on_pool(kind, update),
             Heard::Pods(update) => self.on_pods(update),

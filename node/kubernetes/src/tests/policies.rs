@@ -7,7 +7,7 @@ use super::{object, pool};
 use crate::{
     objects::{InferenceModel, InferencePool, Kind, KindGroup, ModelRewrite, Objective},
     policies::{POLICY_KINDS, PolicyIndex, PolicyObject, PoolIdentity},
-    source::{Heard, PodChoice, SourceSettings, State, WatchUpdate},
+    source::{Heard, PodChoice, SourceSettings, WatchUpdate, WatchedPool},
     watch::{Update, WatchFailure},
 };
 
@@ -53,7 +53,7 @@ fn a_source_that_starts_again_replaces_priorities_only_once_it_has_heard_of_all_
     let pool = PoolIdentity { group: KindGroup::Networking, name: "llama".to_owned() };
     let settings = SourceSettings { namespace: "ns".to_owned(), endpoints: PodChoice::Pool(pool) };
     let mut told = Vec::new();
-    let mut state = State::new(&settings, watch::channel(None).0, |update| told.push(update));
+    let mut state = WatchedPool::new(&settings, watch::channel(None).0, |update| told.push(update));
     let spec = json!({"priority": 7, "poolRef": {"name": "llama"}});
     for kind in POLICY_KINDS {
         let update = if kind == Kind::ObjectiveV1Alpha2 {
