@@ -12,7 +12,7 @@ use convoy_system::clock;
 
 use super::{
     answers::{self, AnswerSources},
-    body_mode::Modes,
+    body_mode::{BodyMode, Modes},
     calling_gateway::CallingGateway,
     conversation::{Conversation, EnvoyAnswer, Input, NextAction, OutOfOrder},
     incoming_request::IncomingRequest,
@@ -366,11 +366,16 @@ impl Exchange {
         let observed = if self.is_half_closed {
             None
         } else if self.caller.lets_streams_end {
-            context.sample_observation()
+            // Only an answer ends an endpoint's trouble. One that is watched for that alone stands for no request, so
+            // that the sample stays a fair one.
+            let shows_body = conversation.modes().response != BodyMode::None;
+            let is_trial =
+                record.has_body && shows_body && picked.stages().any(outcome::is_troubled);
+            context.sample_observation().or(is_trial.then_some(0))
         } else {
             Some(1)
         };
-        outcome::sent(&picked, observed.is_some(), &context.service, now);
+        outcome::sent(&picked, record.has_body, observed.is_some(), &context.service, now);
         if let Some(stands_for) = observed {
             record.response.stands_for = stands_for;
             let watch = ResponseWatch::of_request(request, &picked, record, recorder, context);

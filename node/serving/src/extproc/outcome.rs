@@ -187,6 +187,11 @@ impl OutcomeWatch {
     /// The gateway will not show the answer, which is no fault of the endpoint's.
     pub(super) fn lose_sight(mut self, service: &Service) {
         confirm(&self.sightings, service);
+        if matches!(self.phase, AnswerPhase::Awaited | AnswerPhase::Begun { .. }) {
+            for endpoint in std::iter::once(&self.endpoint).chain(&self.prefill) {
+                presume_well(endpoint, clock::now());
+            }
+        }
         self.phase = AnswerPhase::Over;
     }
 
@@ -221,20 +226,43 @@ impl Drop for OutcomeWatch {
             self.count(AnswerSum::Abandoned);
         }
         let is_open = self.phase != AnswerPhase::Over;
-        if is_open && self.endpoint.in_flight.health().trouble() != EndpointTrouble::None {
+        if is_open && is_troubled(&self.endpoint) {
             learn(&self.endpoint, EndpointEvent::Failed, clock::now());
         }
     }
 }
 
 /// Records that a request goes to `picked`, whose answer will not be seen if it is not `observed`.
-pub(super) fn sent(picked: &PickedEndpoint, observed: bool, service: &Service, now: Instant) {
-    for endpoint in [Some(&picked.endpoint), picked.prefill.as_ref()].into_iter().flatten() {
-        learn(endpoint, EndpointEvent::Tried, now);
+pub(super) fn sent(
+    picked: &PickedEndpoint,
+    has_body: bool,
+    observed: bool,
+    service: &Service,
+    now: Instant,
+) {
+    for endpoint in picked.stages() {
         endpoint.in_flight.answers().add(AnswerSum::Sent, 1);
+        // The answer to a request without a body says nothing of the engine, so it is no trial.
+        if has_body {
+            learn(endpoint, EndpointEvent::Tried, now);
+            if !observed {
+                presume_well(endpoint, now);
+            }
+        }
     }
     if !observed {
         confirm(&picked.sightings, service);
+    }
+}
+
+pub(super) fn is_troubled(endpoint: &PoolEndpoint) -> bool {
+    endpoint.in_flight.health().trouble() != EndpointTrouble::None
+}
+
+/// Counts a trial whose answer cannot be seen as gone well: nothing else would end the endpoint's trouble.
+fn presume_well(endpoint: &PoolEndpoint, now: Instant) {
+    if is_troubled(endpoint) {
+        learn(endpoint, EndpointEvent::WentWell, now);
     }
 }
 

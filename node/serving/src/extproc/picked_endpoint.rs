@@ -53,6 +53,11 @@ impl PickedEndpoint {
         (names::DESTINATION.as_bytes(), self.destination.as_bytes())
     }
 
+    /// The endpoint that answers, and the one that reads the prompt if it is another.
+    pub(super) fn stages(&self) -> impl Iterator<Item = &PoolEndpoint> {
+        std::iter::once(&*self.endpoint).chain(self.prefill.as_deref())
+    }
+
     /// The headers that name the endpoints of other stages.
     pub(super) fn stage_headers(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let prefill = self.prefill.as_ref().map_or("", |endpoint| &endpoint.address_text);

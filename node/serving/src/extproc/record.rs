@@ -79,7 +79,8 @@ pub enum PickOutcome {
 /// What is known of a response that is observed.
 #[derive(Clone, Debug)]
 pub(super) struct ResponseRecord {
-    /// Requests that this one stands for: more than one where only a share is observed.
+    /// Requests that this one stands for: more than one where only a share is observed, and none if it is watched
+    /// only because its endpoint is in trouble.
     pub(super) stands_for: u32,
     pub(super) failure: Option<Failure>,
     pub(super) streaming: bool,

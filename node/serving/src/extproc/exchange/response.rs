@@ -36,6 +36,11 @@ impl Exchange {
         }
         if headers.end_of_stream {
             watch.on_end(record, &context.service, now);
+        } else if self.conversation.as_ref().is_some_and(|it| it.modes().response == BodyMode::None)
+            && let Some(outcome) = watch.outcome.take()
+        {
+            // The headers are all that this gateway shows.
+            outcome.lose_sight(&context.service);
         }
         let streaming = comes_in_pieces(&watch.headers, record.response.streaming);
         Input::ResponseHeaders { end_of_stream: headers.end_of_stream, streaming }

@@ -31,6 +31,8 @@ use crate::{
 
 mod leaving;
 
+mod trials;
+
 mod usage;
 
 /// A gateway and the connection that serves it, on this thread alone and at a time of their own.

@@ -1,0 +1,49 @@
+//! How an endpoint in trouble recovers where answers are not watched.
+
+use convoy_picking::endpoints::{EndpointEvent, EndpointTrouble};
+
+use super::*;
+
+/// A gateway whose answers are not watched, and its endpoint, which has failed once.
+fn failing() -> (Gateway, Arc<PoolEndpoint>) {
+    let mut service = service(&ConfigSource::BuiltIn);
+    service.behaviour.observation = ResponseObservation::Off;
+    let endpoint = Arc::clone(&service.view.load().members[0].endpoint);
+    endpoint.in_flight.health().learn(EndpointEvent::Failed, clock::now(), 0);
+    (Gateway::of(service), endpoint)
+}
+
+#[test]
+fn the_answer_of_an_endpoint_in_trouble_is_watched_and_stands_for_no_request() {
+    for (status, trouble) in [("200", EndpointTrouble::None), ("500", EndpointTrouble::Failing(2))]
+    {
+        let (mut gateway, endpoint) = failing();
+        gateway.asks(1);
+        assert_eq!(endpoint.in_flight.requests(), 0);
+        gateway.says(1, Request::ResponseHeaders(headers(&[(":status", status)], END)));
+        assert_eq!(endpoint.in_flight.health().trouble(), trouble);
+    }
+}
+
+#[test]
+fn a_trial_goes_well_behind_a_gateway_that_shows_no_answers() {
+    let (mut gateway, endpoint) = failing();
+    gateway.is_envoy = false;
+    gateway.asks(1);
+    gateway.receive(frame(0, 1, 1, &[]));
+    assert_eq!(endpoint.in_flight.health().trouble(), EndpointTrouble::None);
+}
+
+#[test]
+fn a_request_without_a_body_is_no_trial() {
+    let (mut gateway, endpoint) = failing();
+    let health = endpoint.in_flight.health();
+    // A second failure, and a success: the next request may try at once.
+    health.learn(EndpointEvent::Failed, clock::now(), 0);
+    health.learn(EndpointEvent::WentWell, clock::now(), 0);
+    gateway.opens(1, std::str::from_utf8(PROCESS_PATH).unwrap());
+    gateway.says(1, Request::RequestHeaders(headers(&[], END)));
+    assert_eq!(gateway.hears(), ["1 request headers", "1 ended with 0"]);
+    assert_eq!(health.trouble(), EndpointTrouble::Failing(1));
+    assert!(health.admits(clock::now()));
+}
