@@ -203,12 +203,17 @@ impl Exchange {
             return false;
         }
         self.is_half_closed = true;
-        if !self.is_responding()
-            && let Some(watch) = &mut self.watch
-        {
-            watch.lose_sight(&context.service);
+        if !self.is_responding() {
+            self.lose_sight(context);
         }
         self.waits()
+    }
+
+    /// The response, or its rest, will not pass here. That is no fault of the endpoint's, which has the prompt.
+    pub fn lose_sight(&mut self, context: &ThreadContext) {
+        if let Some(watch) = &mut self.watch {
+            watch.lose_sight(&context.service);
+        }
     }
 
     /// Returns to the bounds what the stream held, however it ended.

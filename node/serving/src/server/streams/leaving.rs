@@ -72,6 +72,9 @@ impl ServedStreams {
             if turn.http2.is_receiving(id) {
                 self.leaving.push(id);
             } else {
+                if let Some(exchange) = self.exchange(id, turn) {
+                    exchange.lose_sight(turn.context);
+                }
                 self.finish(id, Status::Ok, "", turn);
                 ended = true;
             }

@@ -1,9 +1,12 @@
 //! Which streams end when the server leaves, and when.
 
+use std::sync::mpsc;
+
 use super::{
     super::leaving::{LEAVE_CHECK_INTERVAL, RESPONSE_QUIET_MIN},
     *,
 };
+use crate::{fixture, prefix::SightingLimits};
 
 #[test]
 fn a_stream_that_waits_for_its_response_is_left_at_once() {
@@ -11,6 +14,27 @@ fn a_stream_that_waits_for_its_response_is_left_at_once() {
     gateway.asks(1);
     gateway.is_left();
     assert_eq!(gateway.hears(), ["1 ended with 0"]);
+}
+
+#[test]
+fn the_prompt_of_a_stream_that_is_left_is_proposed_to_the_log() {
+    let limits = SightingLimits {
+        memberships_max: 100,
+        sightings_waiting_max: 8,
+        sightings_bytes_max: 1 << 20,
+    };
+    let prefixes = fixture::prefixes(fixture::settings(), limits);
+    let (proposals, proposed) = mpsc::channel();
+    prefixes.intake.deliver_by(|_| true);
+    prefixes.proposals.deliver_by(move |_| proposals.send(()).is_ok());
+    let mut gateway =
+        Gateway::of(Service { prefixes: Some(prefixes), ..service(&ConfigSource::BuiltIn) });
+    gateway.begins(1);
+    let request = format!(r#"{{"model":"m","prompt":"{}"}}"#, "a".repeat(1024));
+    gateway.says(1, Request::RequestBody(HttpBody { body: request.into(), ..body("", END) }));
+    assert_eq!(proposed.try_iter().count(), 0);
+    gateway.is_left();
+    assert_eq!(proposed.try_iter().count(), 1);
 }
 
 #[test]
