@@ -43,10 +43,12 @@ fn streamed(event: &str) -> Vec<ProcessingRequest> {
     vec![headers, response_body(event.to_owned(), END)]
 }
 
+async fn report(picker: &Picker) -> StatusReport {
+    serde_json::from_slice(&admin::get(picker, "/v1/status").await.body).unwrap()
+}
+
 async fn endpoints(picker: &Picker) -> Vec<EndpointStatus> {
-    let body = admin::get(picker, "/v1/status").await.body;
-    let status: StatusReport = serde_json::from_slice(&body).unwrap();
-    status.endpoints
+    report(picker).await.endpoints
 }
 
 #[tokio::test]
@@ -77,9 +79,16 @@ async fn only_errors_of_the_server_count_as_its_failures() {
 async fn a_prompt_is_not_believed_cached_where_it_was_refused() {
     let picker = Picker::with_flags(&[]).await;
     let gateway = picker.gateway().await;
-    for (answer, hits) in
-        [("500", 0.0), ("400", 0.0), ("200", 0.0), ("200", 1.0), ("503", 2.0), ("200", 3.0)]
-    {
+    for refusal in ["500", "400"] {
+        ask(&gateway, "a", status(refusal)).await;
+        picker.metric_becomes(HITS, &[], 0.0).await;
+        // The overlay applies the withdrawal later.
+        let withdrawn = eventually("an empty overlay", TEST_TIMEOUT, async || {
+            (report(&picker).await.overlay.entries == 0).then_some(())
+        });
+        withdrawn.await.unwrap();
+    }
+    for (answer, hits) in [("200", 0.0), ("200", 1.0), ("503", 2.0), ("200", 3.0)] {
         ask(&gateway, "a", status(answer)).await;
         picker.metric_becomes(HITS, &[], hits).await;
     }
