@@ -15,14 +15,6 @@ use super::{
     chunks::{BodyChunks, BufferedBody, rechunk},
 };
 
-mod early;
-
-mod request;
-
-mod response;
-
-use early::EarlyBody;
-
 /// One message from Envoy, reduced to what the order of answers depends on.
 #[derive(Clone, Debug)]
 pub(super) enum Input {
@@ -174,6 +166,36 @@ pub(super) struct Conversation {
     held: BufferedBody,
     early: EarlyBody,
     rewritten: bool,
+}
+
+/// What came of a request's body before its pick, while the request waited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct EarlyBody {
+    /// Messages to answer one by one. In full duplex the body is held instead.
+    messages: u32,
+    end: Option<EarlyEnd>,
+}
+
+/// How a request ended before its pick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum EarlyEnd {
+    Body,
+    Trailers,
+}
+
+/// Messages of an early body that wait for their answers at most. Envoy stops sending when a megabyte waits.
+const EARLY_MESSAGES_MAX: u32 = 1 << 14;
+
+impl EarlyBody {
+    /// Whether a chunk may come next. Envoy may repeat the end.
+    fn allows(self, is_full_duplex: bool, chunk: &Bytes, end_of_stream: bool) -> bool {
+        self.messages < EARLY_MESSAGES_MAX
+            && match self.end {
+                None => true,
+                Some(EarlyEnd::Body) => end_of_stream && (is_full_duplex || chunk.is_empty()),
+                Some(EarlyEnd::Trailers) => false,
+            }
+    }
 }
 
 impl Conversation {
@@ -345,6 +367,327 @@ impl Conversation {
             },
         };
         OutOfOrder { what, when }
+    }
+
+    fn on_request_headers(
+        &mut self,
+        end_of_stream: bool,
+        answers: &mut Vec<EnvoyAnswer>,
+    ) -> Result<NextAction, OutOfOrder> {
+        if self.request != RequestProgress::Opening {
+            return Err(self.out_of_order("request headers"));
+        }
+        let owed = match (end_of_stream, self.modes.request) {
+            (true, _) => Owed::Headers,
+            (false, BodyMode::None) => Owed::HeadersOnly,
+            (false, BodyMode::Streamed) => Owed::HeadersBeforeBody,
+            (false, BodyMode::Buffered) => {
+                answers.push(EnvoyAnswer::Headers(ExchangeHalf::Request));
+                self.request = RequestProgress::AwaitingBody;
+                return Ok(NextAction::Wait);
+            }
+            (false, BodyMode::FullDuplexStreamed) => {
+                self.request = RequestProgress::Gathering;
+                return Ok(NextAction::Wait);
+            }
+        };
+        self.request = RequestProgress::Picking { owed };
+        Ok(NextAction::Pick)
+    }
+
+    /// In full duplex the pick goes out at once, and the body passes as it comes.
+    fn on_request_upgrade(
+        &mut self,
+        answers: &mut Vec<EnvoyAnswer>,
+    ) -> Result<NextAction, OutOfOrder> {
+        let is_first = self.request == RequestProgress::Opening;
+        if !is_first || self.modes.request != BodyMode::FullDuplexStreamed {
+            return self.on_request_headers(false, answers);
+        }
+        self.request = RequestProgress::Picking { owed: Owed::HeadersBeforeBody };
+        Ok(NextAction::Pick)
+    }
+
+    fn on_request_body(
+        &mut self,
+        chunk: Bytes,
+        end_of_stream: bool,
+        answers: &mut Vec<EnvoyAnswer>,
+    ) -> Result<NextAction, OutOfOrder> {
+        let is_full_duplex = self.modes.request == BodyMode::FullDuplexStreamed;
+        match self.request {
+            RequestProgress::Gathering => {
+                if !end_of_stream {
+                    self.held.keep(chunk);
+                    return Ok(NextAction::Wait);
+                }
+                self.held.push(chunk);
+                self.request = RequestProgress::Picking { owed: Owed::HeadersAndBody };
+                Ok(NextAction::Pick)
+            }
+            RequestProgress::AwaitingBody => {
+                self.held.push(chunk);
+                self.request =
+                    RequestProgress::Picking { owed: Owed::BufferedBody { end_of_stream } };
+                Ok(NextAction::Pick)
+            }
+            RequestProgress::Passing => {
+                if is_full_duplex {
+                    return_body(ExchangeHalf::Request, [chunk], end_of_stream, answers);
+                } else {
+                    answers.push(EnvoyAnswer::BodyAsIs(ExchangeHalf::Request));
+                }
+                if end_of_stream {
+                    return Ok(self.request_is_through(RequestProgress::Sent));
+                }
+                Ok(NextAction::Wait)
+            }
+            // Envoy may repeat the end of a request, and with it the last chunk of a long one (1.35 to
+            // 1.37, in full duplex). No answer is owed for that.
+            RequestProgress::Sent
+                if end_of_stream
+                    && self.response != ResponseProgress::Over
+                    && (chunk.is_empty() || is_full_duplex) =>
+            {
+                if !is_full_duplex {
+                    answers.push(EnvoyAnswer::BodyAsIs(ExchangeHalf::Request));
+                }
+                Ok(NextAction::Wait)
+            }
+            // The same while the request waits for its pick.
+            RequestProgress::Picking { owed: Owed::HeadersAndBody }
+                if end_of_stream && (chunk.is_empty() || is_full_duplex) =>
+            {
+                Ok(NextAction::Wait)
+            }
+            // Envoy may send a body before its headers were answered, and a WebSocket's does not wait either.
+            RequestProgress::Picking { owed: Owed::HeadersBeforeBody }
+                if self.early.allows(is_full_duplex, &chunk, end_of_stream) =>
+            {
+                self.on_early_body(chunk, end_of_stream);
+                Ok(NextAction::Wait)
+            }
+            RequestProgress::Opening
+            | RequestProgress::Picking { .. }
+            | RequestProgress::AwaitingTrailers
+            | RequestProgress::Sent
+            | RequestProgress::SentWithTrailers
+            | RequestProgress::Dropped => Err(self.out_of_order("a request body chunk")),
+        }
+    }
+
+    fn on_request_trailers(
+        &mut self,
+        answers: &mut Vec<EnvoyAnswer>,
+    ) -> Result<NextAction, OutOfOrder> {
+        match self.request {
+            RequestProgress::Gathering => {
+                self.request = RequestProgress::Picking { owed: Owed::HeadersBodyAndTrailers };
+                Ok(NextAction::Pick)
+            }
+            RequestProgress::AwaitingBody => {
+                self.request = RequestProgress::Picking { owed: Owed::TrailersAlone };
+                Ok(NextAction::Pick)
+            }
+            RequestProgress::Passing | RequestProgress::AwaitingTrailers => {
+                answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Request));
+                Ok(self.request_is_through(RequestProgress::SentWithTrailers))
+            }
+            RequestProgress::Picking {
+                owed: Owed::HeadersBeforeBody | Owed::BufferedBody { end_of_stream: false },
+            } if self.early.end.is_none() => {
+                self.early.end = Some(EarlyEnd::Trailers);
+                Ok(NextAction::Wait)
+            }
+            RequestProgress::Opening
+            | RequestProgress::Picking { .. }
+            | RequestProgress::Sent
+            | RequestProgress::SentWithTrailers
+            | RequestProgress::Dropped => Err(self.out_of_order("request trailers")),
+        }
+    }
+
+    /// Continues after a [`NextAction::Pick`] that chose an endpoint: appends what was owed to `answers`.
+    /// If not `observe`, the stream ends once the request is through, before its response.
+    pub(super) fn picked(&mut self, observe: bool, answers: &mut Vec<EnvoyAnswer>) -> NextAction {
+        let RequestProgress::Picking { owed } = self.request else {
+            return NextAction::Wait;
+        };
+        self.observe = observe;
+        match owed {
+            Owed::Headers | Owed::HeadersOnly => answers.push(EnvoyAnswer::PickInHeaders),
+            Owed::HeadersAndBody => {
+                answers.push(EnvoyAnswer::PickInHeaders);
+                self.return_held(ExchangeHalf::Request, true, answers);
+            }
+            Owed::HeadersBodyAndTrailers => {
+                answers.push(EnvoyAnswer::PickInHeaders);
+                self.return_held(ExchangeHalf::Request, false, answers);
+                answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Request));
+                return self.request_is_through(RequestProgress::SentWithTrailers);
+            }
+            Owed::HeadersBeforeBody => {
+                answers.push(EnvoyAnswer::PickInHeaders);
+                self.request = RequestProgress::Passing;
+                return self.answer_early(answers);
+            }
+            Owed::BufferedBody { end_of_stream } => {
+                let body = self.held.take();
+                let rewritten = self.rewritten.then_some(body);
+                answers.push(EnvoyAnswer::PickInBody { rewritten, is_whole: end_of_stream });
+                if !end_of_stream {
+                    self.request = RequestProgress::AwaitingTrailers;
+                    return self.answer_early(answers);
+                }
+            }
+            Owed::TrailersAlone => {
+                answers.push(EnvoyAnswer::PickInTrailers);
+                return self.request_is_through(RequestProgress::SentWithTrailers);
+            }
+        }
+        self.request_is_through(RequestProgress::Sent)
+    }
+
+    /// A response that has begun already is observed to its end: leaving in between could cut it.
+    fn request_is_through(&mut self, request: RequestProgress) -> NextAction {
+        self.request = request;
+        if !self.observe && self.response == ResponseProgress::Awaited {
+            self.response = ResponseProgress::Over;
+        }
+        self.leave_if_over()
+    }
+
+    /// Takes a chunk that [`EarlyBody::allows`].
+    fn on_early_body(&mut self, chunk: Bytes, end_of_stream: bool) {
+        if self.modes.request != BodyMode::FullDuplexStreamed {
+            self.early.messages += 1;
+        } else if self.early.end.is_none() {
+            self.held.keep(chunk);
+        }
+        if end_of_stream {
+            self.early.end = Some(EarlyEnd::Body);
+        }
+    }
+
+    /// Answers what came of the body before the pick.
+    fn answer_early(&mut self, answers: &mut Vec<EnvoyAnswer>) -> NextAction {
+        let early = std::mem::take(&mut self.early);
+        let is_whole = early.end == Some(EarlyEnd::Body);
+        if self.modes.request == BodyMode::FullDuplexStreamed && (is_whole || !self.held.is_empty())
+        {
+            self.return_held(ExchangeHalf::Request, is_whole, answers);
+        }
+        answers.extend((0..early.messages).map(|_| EnvoyAnswer::BodyAsIs(ExchangeHalf::Request)));
+        match early.end {
+            None => NextAction::Wait,
+            Some(EarlyEnd::Body) => self.request_is_through(RequestProgress::Sent),
+            Some(EarlyEnd::Trailers) => {
+                answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Request));
+                self.request_is_through(RequestProgress::SentWithTrailers)
+            }
+        }
+    }
+
+    /// A response may begin at any time, once: a stream may carry the response alone, Envoy may answer a
+    /// request itself while its body is on the way, and a server may answer before it has read the whole
+    /// request.
+    fn on_response_headers(
+        &mut self,
+        end_of_stream: bool,
+        streaming: bool,
+        answers: &mut Vec<EnvoyAnswer>,
+    ) -> Result<NextAction, OutOfOrder> {
+        if self.response != ResponseProgress::Awaited {
+            return Err(self.out_of_order("response headers"));
+        }
+        match self.request {
+            RequestProgress::Opening
+            | RequestProgress::Gathering
+            | RequestProgress::AwaitingBody
+            | RequestProgress::Picking { .. } => {
+                self.release();
+                self.request = RequestProgress::Dropped;
+            }
+            RequestProgress::Passing
+            | RequestProgress::AwaitingTrailers
+            | RequestProgress::Sent
+            | RequestProgress::SentWithTrailers
+            | RequestProgress::Dropped => {}
+        }
+        answers.push(EnvoyAnswer::Headers(ExchangeHalf::Response));
+        if end_of_stream {
+            self.response = ResponseProgress::Over;
+            return Ok(self.leave_if_over());
+        }
+        let hold = !streaming && self.modes.response == BodyMode::FullDuplexStreamed;
+        self.response = if hold { ResponseProgress::Holding } else { ResponseProgress::Streaming };
+        Ok(NextAction::Wait)
+    }
+
+    fn on_response_body(
+        &mut self,
+        chunk: Bytes,
+        end_of_stream: bool,
+        answers: &mut Vec<EnvoyAnswer>,
+    ) -> Result<NextAction, OutOfOrder> {
+        match self.response {
+            ResponseProgress::Holding => {
+                let bytes = self.held.bytes() + chunk.len();
+                if end_of_stream || RESPONSE_HELD_BYTES_MAX < bytes {
+                    self.held.push(chunk);
+                    self.return_held(ExchangeHalf::Response, end_of_stream, answers);
+                    self.response = ResponseProgress::Streaming;
+                } else {
+                    self.held.keep(chunk);
+                }
+            }
+            ResponseProgress::Streaming => match self.modes.response {
+                BodyMode::FullDuplexStreamed => {
+                    self.held.push(chunk);
+                    self.return_held(ExchangeHalf::Response, end_of_stream, answers);
+                }
+                BodyMode::None | BodyMode::Streamed | BodyMode::Buffered => {
+                    answers.push(EnvoyAnswer::BodyAsIs(ExchangeHalf::Response));
+                }
+            },
+            ResponseProgress::Awaited | ResponseProgress::Over => {
+                return Err(self.out_of_order("a response body chunk"));
+            }
+        }
+        if end_of_stream {
+            self.response = ResponseProgress::Over;
+        }
+        Ok(self.leave_if_over())
+    }
+
+    fn on_response_trailers(
+        &mut self,
+        answers: &mut Vec<EnvoyAnswer>,
+    ) -> Result<NextAction, OutOfOrder> {
+        if !self.is_responding() {
+            return Err(self.out_of_order("response trailers"));
+        }
+        if !self.held.is_empty() {
+            self.return_held(ExchangeHalf::Response, false, answers);
+        }
+        answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Response));
+        self.response = ResponseProgress::Over;
+        Ok(self.leave_if_over())
+    }
+
+    /// Takes the rest of a response's body, which goes out before its trailers.
+    pub(super) fn hold_rest(&mut self, rest: Bytes) {
+        if self.modes.response == BodyMode::FullDuplexStreamed {
+            self.held.push(rest);
+        }
+    }
+
+    /// Lets a held response pass as it comes from here on, because the bound on held bytes is reached.
+    pub(super) fn stop_holding(&mut self, answers: &mut Vec<EnvoyAnswer>) {
+        if self.response == ResponseProgress::Holding {
+            self.return_held(ExchangeHalf::Response, false, answers);
+            self.response = ResponseProgress::Streaming;
+        }
     }
 }
 

@@ -6,36 +6,31 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use convoy_formats::{ErrorFormat, Usage};
 use convoy_picking::scheduling::Subset;
-use convoy_proto::hot::{self, DecodeError, EnvoyQuestion, MetadataError};
+use convoy_proto::hot::{
+    self, DecodeError, EnvoyQuestion, EnvoyRequest, HeaderList, Headers, MetadataContext,
+    MetadataError, RequestBody,
+};
 use convoy_system::clock;
+use opentelemetry::ContextGuard;
 
 use super::{
     answers::{self, AnswerSources},
     body_mode::{BodyMode, Modes},
     calling_gateway::CallingGateway,
+    chunks::detached,
     conversation::{Conversation, EnvoyAnswer, Input, NextAction, OutOfOrder},
-    incoming_request::IncomingRequest,
-    outcome, pick,
-    record::RequestRecord,
+    incoming_request::{self, IncomingBody, IncomingRequest},
+    names, outcome, pick,
+    record::{PickOutcome, RequestRecord},
     refusal::RequestRefusal,
     request_trace::RequestTrace,
     response_watch::ResponseWatch,
+    service::Service,
     thread_context::ThreadContext,
 };
-use crate::{metrics::Bound, tenants::TenantCharge};
-
-mod limits;
-
-mod models;
-
-mod refuse;
-
-mod request;
-
-mod response;
-
-mod traced;
+use crate::{metrics::Bound, spans, tenants::TenantCharge};
 
 mod waiting;
 
@@ -99,6 +94,10 @@ pub struct Exchange {
     is_half_closed: bool,
     trace: Option<Box<RequestTrace>>,
 }
+
+/// Request headers are kept until the pick. Those of a message longer than this count among the bytes
+/// held, as the body does; shorter ones cost about as much as the stream itself.
+const HEADERS_FREE_BYTES: usize = 4 << 10;
 
 impl Exchange {
     /// Begins to serve a stream when its first message comes.
@@ -350,7 +349,7 @@ impl Exchange {
                 context.reporter.on_unknown_objective(unknown, record);
             }
             self.tenant_charge =
-                limits::admit(request, record, &context.service, now).map_err(NoPick::Refused)?;
+                charge_tenant(request, record, &context.service, now).map_err(NoPick::Refused)?;
             if !waiting::may_go(request, record, context, now) {
                 request.detach_headers();
                 waiting::settle_subset(request, context);
@@ -392,4 +391,294 @@ impl Exchange {
         request.picked = Some(picked);
         Ok(conversation.picked(observed.is_some(), answers))
     }
+
+    fn on_request_headers(
+        &mut self,
+        headers: Headers,
+        message_bytes: usize,
+        mode: BodyMode,
+        context: &mut ThreadContext,
+    ) -> Input {
+        let end_of_stream = headers.end_of_stream;
+        if self.request.is_none() && self.watch.is_none() {
+            let body = match (end_of_stream, mode) {
+                (true, _) => IncomingBody::None,
+                (false, BodyMode::None | BodyMode::Streamed) => IncomingBody::Unread,
+                (false, BodyMode::Buffered | BodyMode::FullDuplexStreamed) => {
+                    IncomingBody::announced_by(&headers.headers, &context.service.config.parsers)
+                }
+            };
+            let (record, random) = (&mut self.record, &mut context.random);
+            let mut request = IncomingRequest::new(headers.headers, body, record, random);
+            if HEADERS_FREE_BYTES < message_bytes {
+                request.headers_bytes = message_bytes;
+            }
+            let is_endless = matches!(request.body, IncomingBody::Endless);
+            self.request = Some(Box::new(request));
+            self.begin_trace(context);
+            if is_endless {
+                return Input::RequestUpgrade;
+            }
+        }
+        Input::RequestHeaders { end_of_stream }
+    }
+
+    fn on_request_body(
+        &mut self,
+        body: RequestBody,
+        message_bytes: usize,
+        mode: BodyMode,
+        context: &ThreadContext,
+    ) -> Result<Input, RequestRefusal> {
+        let RequestBody { body: chunk, end_of_stream } = body;
+        let chunk = detached(chunk, message_bytes);
+        let bytes_max = context.service.bounds.limits().body_bytes_max;
+        let too_large = || {
+            context.service.streams.refused_by(Bound::BodyBytes);
+            Err(RequestRefusal::BodyTooLarge { bytes_max })
+        };
+        if self.queued.is_some() {
+            // A request that was read is whole, and Envoy can only repeat its end. Others are not read.
+            let held_bytes = self.conversation.as_ref().map_or(0, Conversation::held_bytes);
+            if bytes_max < held_bytes as u64 {
+                return too_large();
+            }
+        } else if let Some(request) = &mut self.request {
+            self.record.request_bytes += chunk.len() as u64;
+            if bytes_max < self.record.request_bytes {
+                return too_large();
+            }
+            if let IncomingBody::Reading(scanner) = &mut request.body {
+                scanner.feed(&chunk);
+                if mode == BodyMode::Buffered && !end_of_stream {
+                    scanner.cut();
+                }
+            }
+        }
+        Ok(Input::RequestBody { chunk, end_of_stream })
+    }
+
+    fn on_response_headers(
+        &mut self,
+        headers: Headers,
+        metadata: &MetadataContext,
+        context: &mut ThreadContext,
+        now: Instant,
+    ) -> Input {
+        self.request = None;
+        // A gateway that answers a waiting request itself does not need it any more.
+        self.queued = None;
+        if self.watch.is_none() {
+            // What was recorded of a request that was not picked for here is not this response's.
+            self.record = RequestRecord::new(self.record.started_at);
+        }
+        let record = &mut self.record;
+        let watch = self.watch.get_or_insert_with(|| {
+            Box::new(ResponseWatch::without_request(context.reporter.recorder(record)))
+        });
+        watch.on_headers(headers.headers, metadata, record, context);
+        let ResponseWatch { headers: answered, outcome, .. } = &mut **watch;
+        if let Some(outcome) = outcome {
+            outcome.on_headers(answered, record, &context.service, now);
+        }
+        if headers.end_of_stream {
+            watch.on_end(record, &context.service, now);
+        } else if self.conversation.as_ref().is_some_and(|it| it.modes().response == BodyMode::None)
+            && let Some(outcome) = watch.outcome.take()
+        {
+            // The headers are all that this gateway shows.
+            outcome.lose_sight(&context.service);
+        }
+        let streaming = comes_in_pieces(&watch.headers, record.response.streaming);
+        Input::ResponseHeaders { end_of_stream: headers.end_of_stream, streaming }
+    }
+
+    fn on_response_body(
+        &mut self,
+        body: RequestBody,
+        message_bytes: usize,
+        context: &ThreadContext,
+        now: Instant,
+    ) -> Input {
+        let RequestBody { body: chunk, end_of_stream } = body;
+        let mut chunk = detached(chunk, message_bytes);
+        // A chunk out of order is not counted: it ends the stream.
+        if self.is_responding()
+            && let Some(watch) = &mut self.watch
+        {
+            if let Some(outcome) = &mut watch.outcome {
+                outcome.on_chunk(&chunk, &context.service, now);
+            }
+            // Where each chunk has an answer of its own, none waits for the next.
+            let is_full_duplex = self.conversation.as_ref().is_some_and(|conversation| {
+                conversation.modes().response == BodyMode::FullDuplexStreamed
+            });
+            let came = (!is_full_duplex).then(|| chunk.clone());
+            let is_last = end_of_stream || !is_full_duplex;
+            chunk = watch.on_chunk(chunk, is_last, &mut self.record, now);
+            watch.renamed = came.filter(|came| *came != chunk).map(|_| chunk.clone());
+            if end_of_stream {
+                watch.on_end(&mut self.record, &context.service, now);
+            }
+        }
+        Input::ResponseBody { chunk, end_of_stream }
+    }
+
+    fn on_response_trailers(&mut self, context: &ThreadContext, now: Instant) -> Input {
+        if self.is_responding()
+            && let (Some(watch), Some(conversation)) = (&mut self.watch, &mut self.conversation)
+        {
+            conversation.hold_rest(watch.take_held());
+            watch.on_end(&mut self.record, &context.service, now);
+        }
+        Input::ResponseTrailers
+    }
+
+    /// Answers such a request, and ends the conversation; `None` for all others.
+    fn answer_models(&mut self, context: &mut ThreadContext) -> Option<Flow> {
+        let models = context.service.models.as_ref()?;
+        self.request.as_deref().filter(|request| asks_for_models(request))?;
+        let Some(list) = models.load() else {
+            return Some(self.refuse(RequestRefusal::NoModels, context));
+        };
+        if let Some(conversation) = &mut self.conversation {
+            conversation.finish();
+        }
+        self.request = None;
+        self.account(context);
+        context.outbox.clear();
+        answers::write_json(&list, &mut context.outbox);
+        Some(Flow::Finished)
+    }
+
+    /// Refuses a request that is not whole in time.
+    pub fn refuse_late(&mut self, context: &mut ThreadContext) -> Flow {
+        context.service.streams.refused_by(Bound::Deadline);
+        let within = context.service.behaviour.request_deadline;
+        self.refuse(RequestRefusal::Late { within }, context)
+    }
+
+    /// Refuses the first message of a stream beyond the bound, whether a request or a response begins
+    /// with it. A message that needs no answer gets none.
+    fn refuse_stream(&mut self, request: &EnvoyRequest, context: &mut ThreadContext) -> Flow {
+        context.service.streams.refused_by(Bound::Streams);
+        if request.question.is_none() || request.observability_mode {
+            return Flow::Finished;
+        }
+        let format = match &request.question {
+            Some(EnvoyQuestion::RequestHeaders(headers)) => {
+                ErrorFormat::of_path(incoming_request::path(&headers.headers))
+            }
+            _ => ErrorFormat::default(),
+        };
+        let streams_max = context.service.bounds.limits().streams_max;
+        self.refuse_as(format, RequestRefusal::TooManyStreams { streams_max }, context)
+    }
+
+    /// Answers Envoy directly, and ends the conversation.
+    fn refuse(&mut self, refusal: RequestRefusal, context: &mut ThreadContext) -> Flow {
+        self.queued = None;
+        let mut format = ErrorFormat::default();
+        if let Some(request) = self.request.take() {
+            request.record_headers(&mut self.record);
+            format = ErrorFormat::of_path(request.path());
+        }
+        self.refuse_as(format, refusal, context)
+    }
+
+    fn refuse_as(
+        &mut self,
+        format: ErrorFormat,
+        refusal: RequestRefusal,
+        context: &mut ThreadContext,
+    ) -> Flow {
+        if let Some(conversation) = &mut self.conversation {
+            conversation.finish();
+        }
+        self.account(context);
+        context.outbox.clear();
+        answers::write_refusal(&refusal, format, &mut context.outbox);
+        if let RequestRefusal::Wait(_) | RequestRefusal::OverLimit(_) = &refusal {
+            // Others are what a pick came to, or came before one was due.
+            let pick = self.record.pick.take();
+            let mut pick = pick.unwrap_or_else(|| self.record.new_pick(clock::now()));
+            pick.outcome = PickOutcome::Refused(refusal.clone());
+            self.record.pick = Some(pick);
+        }
+        self.record.refusal = Some(refusal);
+        let _traced = self.enter_trace(context);
+        context.reporter.on_refusal(&self.record);
+        Flow::Finished
+    }
+
+    /// Replaces what the tenant was charged by what the request has used.
+    fn settle_with_tenant(&mut self, service: &Service) {
+        if let Some((charge, tenants)) = self.tenant_charge.take().zip(service.tenants.as_ref()) {
+            // A client may leave between the usage and the end.
+            let usage =
+                self.watch.as_ref().and_then(|watch| watch.answer.usage()).unwrap_or_default();
+            let used = used_tokens(&self.record, usage, charge.prompt_tokens);
+            tenants.settle(*charge, used, clock::now());
+        }
+    }
+
+    /// The same, for the gateway that opened the stream.
+    #[must_use]
+    pub fn called_by(self, caller: CallingGateway) -> Self {
+        Self { caller, ..self }
+    }
+
+    /// Has log lines and the spans of plugins belong to this request as long as the guard is there.
+    fn enter_trace(&self, context: &ThreadContext) -> Option<ContextGuard> {
+        context.service.traces.as_ref()?;
+        Some(self.trace.as_ref().map_or_else(spans::enter_unsampled, |trace| trace.enter()))
+    }
+
+    /// Begins the span of the request whose headers have come, if requests are traced and this one is sampled.
+    fn begin_trace(&mut self, context: &mut ThreadContext) {
+        let (Some(traces), Some(request)) = (&context.service.traces, &self.request) else {
+            return;
+        };
+        let (caller, headers) = (self.caller.span, &request.headers);
+        let (record, random) = (&mut self.record, &mut context.random);
+        self.trace = RequestTrace::begin(traces, caller, headers, record, random);
+    }
+}
+
+/// Whether a response may come bit by bit. One whose length is known before it begins is made already; of any other, a
+/// client may want each piece at once, whatever its type.
+fn comes_in_pieces(headers: &HeaderList, is_stream: bool) -> bool {
+    is_stream || headers.get(names::CONTENT_LENGTH).is_none()
+}
+
+/// Whether the request is a `GET` of `/v1/models`.
+fn asks_for_models(request: &IncomingRequest) -> bool {
+    let path = request.path().split('?').next().unwrap_or_default();
+    request.headers.text(":method") == Some("GET")
+        && path.strip_suffix('/').unwrap_or(path) == "/v1/models"
+}
+
+/// Charges the tenant of `request` for its prompt; `None` if no limit applies.
+fn charge_tenant(
+    request: &IncomingRequest,
+    record: &RequestRecord,
+    service: &Service,
+    now: Instant,
+) -> Result<Option<Box<TenantCharge>>, RequestRefusal> {
+    let Some(tenants) = service.tenants.as_ref().filter(|_| record.has_body) else {
+        return Ok(None);
+    };
+    let tokens = request.scanned().map_or(0, |scanned| scanned.prompts.tokens());
+    let charge = tenants.admit(record.fairness_id(), tokens, now);
+    Ok(charge.map_err(RequestRefusal::OverLimit)?.map(Box::new))
+}
+
+/// A response that tells no usage, as when its client has left, has about one token in each chunk.
+fn used_tokens(record: &RequestRecord, usage: Usage, estimated_prompt: u32) -> u64 {
+    if record.pick.is_none() || record.refusal.is_some() || record.response.failure.is_some() {
+        return 0;
+    }
+    let Usage { prompt_tokens, completion_tokens, .. } = usage;
+    let prompt = prompt_tokens.unwrap_or(estimated_prompt.into());
+    prompt.saturating_add(completion_tokens.unwrap_or(record.response.chunks))
 }

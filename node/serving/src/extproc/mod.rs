@@ -46,11 +46,7 @@ mod prompt_watch;
 
 mod refusal;
 
-pub use refusal::RequestRefusal;
-
-mod wait_refusal;
-
-pub use wait_refusal::WaitRefusal;
+pub use refusal::{RequestRefusal, WaitRefusal};
 
 mod conversation;
 

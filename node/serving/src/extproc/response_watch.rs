@@ -30,8 +30,6 @@ use crate::{
     queue::EvictableRequest,
 };
 
-mod gateway;
-
 /// Types of responses that come event by event, so that none may wait for the next.
 const STREAMED_TYPES: [&str; 4] = ["text/event-stream", "application/grpc", "ndjson", "jsonl"];
 
@@ -340,5 +338,26 @@ impl ResponseWatch {
     /// minutes.
     pub(super) fn drop_headers(&mut self) {
         self.headers = HeaderList::default();
+    }
+
+    /// Whether the model's name is changed in the body.
+    pub(super) fn renames(&self) -> bool {
+        self.rename.is_some()
+    }
+
+    /// Counts the request as sent where it went, because the gateway will not tell of its response.
+    pub(super) fn lose_sight(&mut self, service: &Service) {
+        if let Some(outcome) = self.outcome.take() {
+            outcome.lose_sight(service);
+        }
+        if let Some(prompt) = &mut self.prompt {
+            prompt.lose_sight();
+        }
+        if let Some(running) = self.running.take() {
+            running.endpoint.in_flight.sent(running.tokens);
+        }
+        if let Some(reading) = self.prefill.take() {
+            reading.endpoint.in_flight.sent(reading.tokens);
+        }
     }
 }

@@ -3,13 +3,11 @@
 //! A request that finds room is picked for without this module's lock. One that does not stays with its connection,
 //! which is told when it may go. The order is that of [`convoy_picking::flow_control`], over all replicas.
 
-mod tallies;
-
-pub use tallies::QueueTallies;
-
 mod request_queue;
 
-pub use request_queue::{QueueArguments, QueueRefusal, QueuedRequest, RequestQueue};
+pub use request_queue::{
+    QueueArguments, QueueRefusal, QueueTallies, QueuedRequest, ReportedQueue, RequestQueue,
+};
 
 mod reply;
 
@@ -22,10 +20,6 @@ pub use eviction::EvictableRequest;
 mod dispatcher;
 
 pub use dispatcher::dispatch;
-
-mod gossiped;
-
-pub use gossiped::ReportedQueue;
 
 mod gauges;
 

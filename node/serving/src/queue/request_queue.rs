@@ -11,22 +11,24 @@ use std::{
 
 use convoy_picking::{
     admission::{PoolRoom, SaturationDetector, is_below},
+    endpoints::Member,
     flow_control::{
-        CountedRequest, DemandKey, Fairness, FlowQueue, FlowSettings, PriorityDemand, QueueTicket,
-        TenantDemand, WaitingRequest,
+        CountedRequest, DemandKey, EVICTION_GRACE, EvictableCounts, Fairness, FlowQueue,
+        FlowSettings, PriorityDemand, QueueTicket, TenantDemand, WaitingRequest,
     },
     scheduling::{Candidate, Candidates, Named, PickContext},
 };
-use convoy_proto::{admin::QueuedBehind, hot::HeaderList};
+use convoy_proto::{
+    admin::QueuedBehind,
+    hot::HeaderList,
+    replica::{Gossip, QueuedTenant},
+};
 use convoy_system::clock;
 use tokio::sync::Notify;
 
-mod evicting;
-
 use super::{
-    eviction::RunningRequests,
+    eviction::{EvictableRequest, RunningRequests},
     reply::{QueueVerdict, ReleasedRequest, ReplyAddress},
-    tallies::QueueTallies,
 };
 use crate::{
     metrics::{QueueMetrics, WaitEnd},
@@ -111,6 +113,20 @@ pub struct QueuedRequest {
 }
 
 const WHOLE_SHARE: u32 = 1000;
+
+/// Tenants in one frame at most; the others follow in the next ones. With long names they take half a megabyte.
+const ROWS_MAX: usize = 2000;
+
+/// Longer names are no fairness ids.
+const TENANT_BYTES_MAX: usize = 256;
+
+/// The state of a queue at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReportedQueue {
+    /// The number of the last change.
+    upto: u64,
+    pub tallies: QueueTallies,
+}
 
 impl RequestQueue {
     pub fn new(arguments: QueueArguments) -> Self {
@@ -327,7 +343,7 @@ impl RequestQueue {
     }
 
     /// Requests that do not wait here.
-    pub(super) fn tallies(&self) -> QueueTallies {
+    fn tallies(&self) -> QueueTallies {
         let letting_go = self.0.released.load(Ordering::Relaxed);
         QueueTallies {
             letting_go,
@@ -337,7 +353,7 @@ impl RequestQueue {
     }
 
     /// Learns of requests that do not wait on another replica.
-    pub(super) fn hear_tallies(&self, replica: u64, tallies: QueueTallies) {
+    fn hear_tallies(&self, replica: u64, tallies: QueueTallies) {
         let mut waiting = self.lock();
         if tallies.leaving {
             waiting.left.insert(replica);
@@ -347,7 +363,7 @@ impl RequestQueue {
         }
     }
 
-    pub(super) fn forget_tallies(&self, is_gone: impl Fn(u64) -> bool) {
+    fn forget_tallies(&self, is_gone: impl Fn(u64) -> bool) {
         let mut waiting = self.lock();
         waiting.elsewhere.retain(|replica, _| !is_gone(*replica));
         self.sum_letting_go(&waiting);
@@ -360,7 +376,7 @@ impl RequestQueue {
     }
 
     /// Changes what is known of other replicas, or reads what they are to know.
-    pub(super) fn with<T>(&self, change: impl FnOnce(&mut FlowQueue) -> T) -> T {
+    fn with<T>(&self, change: impl FnOnce(&mut FlowQueue) -> T) -> T {
         let mut waiting = self.lock();
         let changed = change(&mut waiting.queue);
         self.publish(&waiting.queue);
@@ -378,6 +394,113 @@ impl RequestQueue {
 
     fn lock(&self) -> MutexGuard<'_, WaitingRequests> {
         self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a running request of `priority` may end for others.
+    pub fn may_evict(&self, priority: i32) -> bool {
+        priority < 0 && self.settings().evicts
+    }
+
+    /// Makes a running request one that may end. It learns so at `address`.
+    pub fn register_evictable(&self, priority: i32, address: ReplyAddress) -> EvictableRequest {
+        self.0.running.begin(priority, address)
+    }
+
+    /// Ends as many running requests as it takes. False if none will have to end soon.
+    fn evict(
+        &self,
+        queue: &mut FlowQueue,
+        elsewhere: &BTreeMap<u64, QueueTallies>,
+        now: Instant,
+    ) -> bool {
+        let here: u64 = self.0.running.count().into();
+        if here == 0 || !queue.is_urgent() {
+            return false;
+        }
+        let QueueArguments { detector, view, load_age_max, .. } = &self.0.arguments;
+        let goes_by_metrics = detector.plugin.sees_all_requests();
+        let is_known = |member: &Member| member.load(now, *load_age_max).is_some();
+        if goes_by_metrics && !view.load().members.iter().any(is_known) {
+            // Unknown loads count as full. Nobody ends for that.
+            return true;
+        }
+        let shows_after = if goes_by_metrics { *load_age_max } else { EVICTION_GRACE };
+        let sum = |others: &mut dyn Iterator<Item = &QueueTallies>| -> u64 {
+            others.map(|other| u64::from(other.evictable)).sum()
+        };
+        let before = sum(&mut elsewhere.range(..self.0.arguments.start).map(|(_, other)| other));
+        let all = sum(&mut elsewhere.values()) + here;
+        for _ in 0..queue.evict(EvictableCounts { here, before, all }, shows_after, now) {
+            let Some(address) = self.0.running.take_first() else { break };
+            address.send(QueueVerdict::Evicted);
+        }
+        true
+    }
+
+    /// Whether others should hear from this replica at once: something has changed since the change of number `since`,
+    /// or requests wait for what ended here.
+    pub fn has_news(&self, since: u64) -> bool {
+        self.with(|queue| since < queue.last_change() || queue.first_priority().is_some())
+    }
+
+    /// The state to report. Read it before the requests that run: a request that leaves the queue in between then counts
+    /// as waiting or as running, and others do not take its room.
+    pub fn reported(&self) -> ReportedQueue {
+        // Requests leave the queue and are counted under the same lock.
+        self.with(|queue| ReportedQueue { upto: queue.last_change(), tallies: self.tallies() })
+    }
+
+    /// What had changed in `reported` since the change of number `since`, which becomes that of the last one.
+    pub fn report(
+        &self,
+        since: &mut u64,
+        reported: ReportedQueue,
+        now: Instant,
+    ) -> Vec<QueuedTenant> {
+        let changes = (*since, reported.upto);
+        let (rows, last) = self.with(|queue| queue.changes(changes, ROWS_MAX, now));
+        *since = last;
+        rows.into_iter().map(|(key, demand)| written(&key, &demand, now)).collect()
+    }
+
+    /// Learns what waited at `made_at` on the replica that began at `replica`, and what did not. With `begins`, what it
+    /// said before does not count.
+    pub fn hear(
+        &self,
+        (replica, begins): (u64, bool),
+        (rows, tallies): (Vec<QueuedTenant>, QueueTallies),
+        made_at: Instant,
+    ) {
+        self.hear_tallies(replica, tallies);
+        if !begins && rows.is_empty() {
+            return;
+        }
+        self.with(|queue| {
+            if begins {
+                queue.forget(replica);
+            }
+            for row in rows.into_iter().filter(|row| row.tenant.len() <= TENANT_BYTES_MAX) {
+                let demand = read(&row, made_at);
+                let key = DemandKey { priority: row.priority, tenant: row.tenant.into() };
+                queue.hear(replica, &key, &demand, made_at);
+            }
+        });
+        if self.settings().evicts {
+            // Running requests here may have to end.
+            self.wake();
+        }
+    }
+
+    /// Forgets what all replicas said: nobody would notice that one of them is gone.
+    pub fn forget_others(&self) {
+        self.forget_tallies(|_| true);
+        self.with(FlowQueue::forget_others);
+    }
+
+    /// Forgets what a replica said, which is gone or silent.
+    pub fn forget(&self, replica: u64) {
+        self.forget_tallies(|known| known == replica);
+        self.with(|queue| queue.forget(replica));
     }
 }
 
@@ -399,5 +522,62 @@ impl Drop for QueuedRequest {
             };
             self.queue.metrics().ended(priority, end, waited);
         }
+    }
+}
+
+fn written(key: &DemandKey, demand: &TenantDemand, now: Instant) -> QueuedTenant {
+    let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+    let next_in = millis(demand.next_at.saturating_duration_since(now));
+    QueuedTenant {
+        priority: key.priority,
+        tenant: key.tenant.to_string(),
+        requests: demand.requests,
+        bytes: demand.bytes,
+        oldest_ms: millis(now.saturating_duration_since(demand.oldest_at)).unsigned_abs(),
+        next_ms: next_in - millis(now.saturating_duration_since(demand.next_at)),
+        served: demand.served,
+        released: demand.released,
+        last_turn_ms: demand
+            .last_turn_at
+            .map(|at| millis(now.saturating_duration_since(at)).unsigned_abs()),
+    }
+}
+
+/// A time that no clock has counts as now.
+fn read(row: &QueuedTenant, now: Instant) -> TenantDemand {
+    let before = |millis: u64| now.checked_sub(Duration::from_millis(millis)).unwrap_or(now);
+    let next = Duration::from_millis(row.next_ms.unsigned_abs());
+    let next_at = if row.next_ms < 0 { now.checked_sub(next) } else { now.checked_add(next) };
+    TenantDemand {
+        requests: row.requests.min(u32::MAX.into()),
+        bytes: row.bytes,
+        oldest_at: before(row.oldest_ms),
+        next_at: next_at.unwrap_or(now),
+        served: if row.served.is_finite() { row.served.max(0.0) } else { 0.0 },
+        released: row.released,
+        last_turn_at: row.last_turn_ms.map(before),
+    }
+}
+
+/// Requests of a replica that do not wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueTallies {
+    /// Those that have left the queue, and are not picked for yet.
+    pub letting_go: u32,
+    /// Running ones that may end for others.
+    pub evictable: u32,
+    /// Whether the replica stops.
+    pub leaving: bool,
+}
+
+impl QueueTallies {
+    pub fn read(frame: &Gossip) -> Self {
+        let &Gossip { letting_go, evictable, leaving, .. } = frame;
+        Self { letting_go, evictable, leaving }
+    }
+
+    pub fn write(self, frame: &mut Gossip) {
+        let Self { letting_go, evictable, leaving } = self;
+        (frame.letting_go, frame.evictable, frame.leaving) = (letting_go, evictable, leaving);
     }
 }

@@ -1,24 +1,25 @@
 //! The open streams of one connection, and how each HTTP/2 event on them is handled.
 
-use std::{collections::VecDeque, rc::Rc, time::Instant};
+use std::{
+    collections::VecDeque,
+    rc::Rc,
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use convoy_http2::{Cause, Connection, Event, RequestHead, Status, StreamId};
 use convoy_proto::health::{HealthCheckRequest, HealthCheckResponse};
-use convoy_system::clock;
+use convoy_system::{chain, clock};
 use prost::Message as _;
+use tokio::sync::mpsc;
 
 use super::{ServingThread, refusals};
 use crate::{
-    extproc::{CallingGateway, Exchange, Flow, ThreadContext},
+    extproc::{CallingGateway, Exchange, Flow, StreamError, ThreadContext},
     metrics::{Bound, GatewayFault, StreamEnd},
+    queue::{QueueVerdict, ReplyAddress},
 };
-
-mod leaving;
-
-mod waiting;
-
-use waiting::Verdicts;
 
 /// Streams of one connection without a message yet. Gateways open a stream and send at once; a client that
 /// does not cannot take room from others.
@@ -76,6 +77,22 @@ enum Serves {
     Exchange(Box<Exchange>),
     Health,
 }
+
+/// How the waits of a connection's requests end. There is no channel before the first has to wait.
+#[derive(Default)]
+struct Verdicts(Option<VerdictChannel>);
+
+type VerdictChannel = (
+    mpsc::UnboundedSender<(StreamId, QueueVerdict)>,
+    mpsc::UnboundedReceiver<(StreamId, QueueVerdict)>,
+);
+
+/// A stream whose last message is older than this may end without cutting a response in the middle of a
+/// burst.
+const RESPONSE_QUIET_MIN: Duration = Duration::from_secs(1);
+
+/// How often a connection that is being left is checked for quiet streams.
+const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ServedStreams {
     pub(super) fn new(thread: Rc<ServingThread>) -> Self {
@@ -343,6 +360,169 @@ impl ServedStreams {
             && self.get(first).is_none()
         {
             self.deadlines.pop_front();
+        }
+    }
+
+    /// Has the request on a stream wait.
+    fn wait(&mut self, id: StreamId, turn: &mut TurnContext<'_>) {
+        let address = self.address(id);
+        let Some(exchange) = self.exchange(id, turn) else { return };
+        let flow = exchange.wait(address, turn.context, turn.now);
+        self.send(id, flow, turn);
+    }
+
+    /// Where the queue's verdicts on a stream are sent.
+    fn address(&mut self, id: StreamId) -> ReplyAddress {
+        let (connection, _) = self.verdicts.0.get_or_insert_with(mpsc::unbounded_channel);
+        ReplyAddress { connection: connection.clone(), stream: id }
+    }
+
+    /// Goes on with the requests whose waits have ended, and has `cx` woken for the next ones; false if some are left after
+    /// `turn_max`.
+    pub(super) fn poll_verdicts(
+        &mut self,
+        http2: &mut Connection,
+        cx: &mut Context<'_>,
+        turn_max: Duration,
+    ) -> bool {
+        let mut until = None;
+        while let Some((_, verdicts)) = &mut self.verdicts.0
+            && let Poll::Ready(Some((stream, verdict))) = verdicts.poll_recv(cx)
+        {
+            let now = clock::now();
+            self.with_turn(http2, now, |streams, turn| {
+                let Some(exchange) = streams.exchange(stream, turn) else { return };
+                let flow = exchange.on_verdict(verdict, turn.context, turn.now);
+                streams.go_on(stream, flow, turn);
+            });
+            if *until.get_or_insert(now + turn_max) <= clock::now() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Refuses the requests that wait, because the replica stops.
+    fn refuse_waiting(&mut self, turn: &mut TurnContext<'_>) {
+        let waits = self.open.iter().flatten().filter(|stream| match &stream.serves {
+            Serves::Exchange(exchange) => exchange.waits(),
+            Serves::NoMessage | Serves::Health => false,
+        });
+        let waiting: Vec<StreamId> = waits.map(|stream| stream.id).collect();
+        for id in waiting {
+            let Some(exchange) = self.exchange(id, turn) else { continue };
+            let flow = exchange.refuse_waiting(turn.context);
+            self.send(id, flow, turn);
+        }
+    }
+
+    /// Sends what an exchange answers, or ends the stream with its fault.
+    fn go_on(&mut self, id: StreamId, flow: Result<Flow, StreamError>, turn: &mut TurnContext<'_>) {
+        match flow {
+            Ok(Flow::Waits) => self.wait(id, turn),
+            Ok(Flow::Evictable) => {
+                self.send(id, Flow::Open, turn);
+                let address = self.address(id);
+                if let Some(exchange) = self.exchange(id, turn) {
+                    exchange.allow_eviction(address, turn.context);
+                }
+            }
+            Ok(flow) => self.send(id, flow, turn),
+            Err(fault) => {
+                let text = chain(&fault);
+                tracing::debug!(error = text, "a stream was closed");
+                turn.context.outbox.clear();
+                self.finish(id, Status::InvalidArgument, &text, turn);
+            }
+        }
+    }
+
+    fn with_turn(
+        &mut self,
+        http2: &mut Connection,
+        now: Instant,
+        work: impl FnOnce(&mut Self, &mut TurnContext<'_>),
+    ) {
+        let thread = std::rc::Rc::clone(&self.thread);
+        let context = &mut thread.context.borrow_mut();
+        work(self, &mut TurnContext { http2, context, now });
+    }
+
+    /// Begins to leave: streams that wait for a response end at once, and those on which a response passes when they are
+    /// quiet.
+    ///
+    /// A gateway sends the next piece of a response without waiting, so it may have been received, or lie in the socket,
+    /// when the last one is answered. Streams therefore end only when there is nothing left to read.
+    pub(super) fn begin_leaving(&mut self, http2: &mut Connection, now: Instant) {
+        let thread = Rc::clone(&self.thread);
+        let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
+        self.leave_check_at = Some(now + LEAVE_CHECK_INTERVAL);
+        self.refuse_waiting(turn);
+        self.leave(|stream| match &stream.serves {
+            Serves::Exchange(exchange) => !exchange.is_responding(),
+            Serves::NoMessage | Serves::Health => false,
+        });
+    }
+
+    /// Leaves the streams on which nothing has come for a while.
+    fn leave_quiet(&mut self, now: Instant) {
+        self.leave_check_at = Some(now + LEAVE_CHECK_INTERVAL);
+        self.leave(|stream| {
+            RESPONSE_QUIET_MIN <= now.saturating_duration_since(stream.last_message_at)
+        });
+    }
+
+    /// Leaves a stream after a message was answered, unless that began a response: its first piece follows at once. The
+    /// best moment is right after a piece was returned, when the next one is furthest away.
+    fn leave_after_message(&mut self, id: StreamId, was_responding: bool) {
+        let Some(stream) = self.get(id) else { return };
+        let Serves::Exchange(exchange) = &stream.serves else { return };
+        let begins = exchange.is_responding() && !was_responding;
+        let leaves = !begins && exchange.may_leave();
+        let was_leaving = std::mem::replace(&mut stream.leaves, leaves);
+        if leaves && !was_leaving {
+            self.leaving.push(id);
+        }
+    }
+
+    /// Ends with OK the streams that are to be left, and by whose end no data is lost. To be called when nothing that was
+    /// received is unanswered. True if any ended.
+    pub(super) fn end_left(&mut self, http2: &mut Connection) -> bool {
+        if self.leaving.is_empty() {
+            return false;
+        }
+        let thread = Rc::clone(&self.thread);
+        let context = &mut thread.context.borrow_mut();
+        let turn = &mut TurnContext { http2, context, now: clock::now() };
+        let mut ended = false;
+        for id in std::mem::take(&mut self.leaving) {
+            if self.get(id).is_none_or(|stream| !stream.leaves) {
+                continue;
+            }
+            if turn.http2.is_receiving(id) {
+                self.leaving.push(id);
+            } else {
+                if let Some(exchange) = self.exchange(id, turn) {
+                    exchange.lose_sight(turn.context);
+                }
+                self.finish(id, Status::Ok, "", turn);
+                ended = true;
+            }
+        }
+        ended
+    }
+
+    /// Marks the streams for which `when` is true and by whose end no data is lost.
+    fn leave(&mut self, when: impl Fn(&ServedStream) -> bool) {
+        for stream in self.open.iter_mut().flatten() {
+            let may_leave = match &stream.serves {
+                Serves::Exchange(exchange) => exchange.may_leave(),
+                Serves::NoMessage | Serves::Health => false,
+            };
+            if may_leave && !stream.leaves && when(stream) {
+                stream.leaves = true;
+                self.leaving.push(stream.id);
+            }
         }
     }
 }

@@ -11,8 +11,12 @@ use convoy_picking::{
 use super::{Exchange, Flow, StreamError};
 use crate::{
     extproc::{
-        conversation::NextAction, incoming_request::IncomingRequest, pick, record::RequestRecord,
-        refusal::RequestRefusal, thread_context::ThreadContext, wait_refusal::WaitRefusal,
+        conversation::NextAction,
+        incoming_request::IncomingRequest,
+        pick,
+        record::RequestRecord,
+        refusal::{RequestRefusal, WaitRefusal},
+        thread_context::ThreadContext,
     },
     metrics::CountedWait,
     queue::{QueueVerdict, QueuedRequest, ReplyAddress},

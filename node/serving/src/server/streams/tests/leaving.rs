@@ -2,10 +2,7 @@
 
 use std::sync::mpsc;
 
-use super::{
-    super::leaving::{LEAVE_CHECK_INTERVAL, RESPONSE_QUIET_MIN},
-    *,
-};
+use super::*;
 use crate::{fixture, prefix::SightingLimits};
 
 #[test]
