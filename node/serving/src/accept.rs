@@ -92,7 +92,7 @@ impl Acceptor {
     }
 }
 
-/// Has the kernel end a connection after [`LOSS_TIMEOUT`]. Keepalive finds a lost peer only while everything sent to it is
+/// Tells the kernel to end a connection after [`LOSS_TIMEOUT`]. Keepalive finds a lost peer only while everything sent to it is
 /// acknowledged. Otherwise the kernel sends again for a quarter of an hour, unless there is a limit.
 fn notice_loss(socket: &TcpStream) -> io::Result<()> {
     let socket = socket2::SockRef::from(socket);

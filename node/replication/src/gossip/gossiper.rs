@@ -245,7 +245,7 @@ impl State {
         for HeardQueue { from, begins, made_at, rows, tallies, tenants } in self.mesh.take_queues()
         {
             if let Some(queue) = queue {
-                queue.hear((from, begins), (rows, tallies), made_at);
+                queue.hear(from, begins, rows, tallies, made_at);
             }
             if let Some(known) = &mut self.tenants {
                 known.hear(from, begins, tenants, made_at);

@@ -68,8 +68,7 @@ pub(super) fn write(answer: EnvoyAnswer, from: AnswerSources<'_>, context: &mut 
                 let mut told = watch.endpoint_headers(&context.service.config);
                 told.extend(from.charge.iter().flat_map(|charge| charge.balance.headers()));
                 outbox.push(BodyChunks::new(), |out| {
-                    let added = (report_served, &told[..]);
-                    write_response_headers(watch, from.record, added, out);
+                    write_response_headers(watch, from.record, report_served, &told, out);
                 });
             }
         }
@@ -224,7 +223,8 @@ fn routing_headers(request: &IncomingRequest, picked: &PickedEndpoint) -> Vec<&'
 fn write_response_headers(
     watch: &ResponseWatch,
     record: &RequestRecord,
-    (report_served, told): (bool, &[(String, String)]),
+    report_served: bool,
+    told: &[(String, String)],
     out: &mut Vec<u8>,
 ) {
     let mark = (names::WENT_INTO_RESPONSE.as_bytes(), &b"true"[..]);

@@ -57,7 +57,7 @@ impl BelievedPrompt {
         let found = usage.cached_tokens.or(in_flight.tells_cached().then_some(0));
         let found = found.filter(|_| !record.response.is_rerouted);
         if let Some((share, found)) = self.share.zip(found) {
-            let mut cached = cached_tokens((share, self.block_tokens), prompt, found);
+            let mut cached = cached_tokens(share, self.block_tokens, prompt, found);
             if self.is_old {
                 (cached.old_believed, cached.old_found) = (cached.believed, cached.found);
             }
@@ -90,7 +90,7 @@ pub(super) fn learn(
     clippy::cast_sign_loss,
     reason = "a part of a number of tokens"
 )]
-fn cached_tokens((share, block_tokens): (f64, u32), prompt: u64, found: u64) -> CachedTokens {
+fn cached_tokens(share: f64, block_tokens: u32, prompt: u64, found: u64) -> CachedTokens {
     let believed = ((prompt as f64 * share) as u64).saturating_sub(block_tokens.into());
     let is_all = believed / 4 * 3 <= found;
     let found = if is_all { believed } else { found };
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn an_engine_that_counts_other_tokens_than_we_do_finds_all_that_it_holds() {
         let found = |share, prompt, found| {
-            let cached = cached_tokens((share, 16), prompt, found);
+            let cached = cached_tokens(share, 16, prompt, found);
             (cached.believed, cached.found)
         };
         // Of a prompt whose later half has more tokens for its bytes.

@@ -1,7 +1,7 @@
 //! One ext_proc stream: Envoy's messages in, encoded answers out.
 //!
-//! The [`Conversation`] decides what is owed. This file has the request read and recorded, an endpoint
-//! picked, the answers written and the response watched.
+//! The [`Conversation`] decides what is owed. The exchange reads and records the request, picks an
+//! endpoint, writes the answers and watches the response.
 
 use std::time::Instant;
 
@@ -90,7 +90,7 @@ pub struct Exchange {
     /// What the request counts in its tenant's limits, until its response has ended.
     tenant_charge: Option<Box<TenantCharge>>,
     caller: CallingGateway,
-    /// Whether the gateway has said all that it will, and awaits the answer.
+    /// Whether the gateway has closed its side of the stream and waits for the answer.
     is_half_closed: bool,
     trace: Option<Box<RequestTrace>>,
 }
@@ -193,7 +193,7 @@ impl Exchange {
         self.conversation.as_ref().is_some_and(Conversation::owes_request)
     }
 
-    /// The gateway will send no more; true if it awaits the end of a wait.
+    /// The gateway will send no more; true if its request is still queued.
     ///
     /// Envoy does so when the client has gone. NGINX Gateway Fabric does so after each request, and never tells of the
     /// response.
@@ -215,7 +215,7 @@ impl Exchange {
         }
     }
 
-    /// Returns to the bounds what the stream held, however it ended.
+    /// Releases what the stream held, however it ended.
     pub fn close(mut self, context: &ThreadContext) {
         self.queued = None;
         self.conversation = None;
@@ -321,8 +321,7 @@ impl Exchange {
         })
     }
 
-    /// Picks for the request, which is as whole as it will be, and has the conversation owe the
-    /// answers.
+    /// Picks an endpoint once no more of the request will be read, and appends the answers that are due.
     fn pick(
         &mut self,
         answers: &mut Vec<EnvoyAnswer>,
@@ -408,8 +407,8 @@ impl Exchange {
                     IncomingBody::announced_by(&headers.headers, &context.service.config.parsers)
                 }
             };
-            let (record, random) = (&mut self.record, &mut context.random);
-            let mut request = IncomingRequest::new(headers.headers, body, record, random);
+            let mut request =
+                IncomingRequest::new(headers.headers, body, &mut self.record, &mut context.random);
             if HEADERS_FREE_BYTES < message_bytes {
                 request.headers_bytes = message_bytes;
             }
@@ -622,13 +621,13 @@ impl Exchange {
         }
     }
 
-    /// The same, for the gateway that opened the stream.
+    /// Records which gateway opened the stream.
     #[must_use]
     pub fn called_by(self, caller: CallingGateway) -> Self {
         Self { caller, ..self }
     }
 
-    /// Has log lines and the spans of plugins belong to this request as long as the guard is there.
+    /// Attaches log lines and the spans of plugins to this request until the guard is dropped.
     fn enter_trace(&self, context: &ThreadContext) -> Option<ContextGuard> {
         context.service.traces.as_ref()?;
         Some(self.trace.as_ref().map_or_else(spans::enter_unsampled, |trace| trace.enter()))
@@ -639,9 +638,13 @@ impl Exchange {
         let (Some(traces), Some(request)) = (&context.service.traces, &self.request) else {
             return;
         };
-        let (caller, headers) = (self.caller.span, &request.headers);
-        let (record, random) = (&mut self.record, &mut context.random);
-        self.trace = RequestTrace::begin(traces, caller, headers, record, random);
+        self.trace = RequestTrace::begin(
+            traces,
+            self.caller.span,
+            &request.headers,
+            &mut self.record,
+            &mut context.random,
+        );
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) struct IncomingRequest {
     /// Bytes of the headers that count among those held.
     pub(super) headers_bytes: usize,
     pub(super) subset: Option<Subset>,
-    /// That of the metadata that was read last.
+    /// The digest of the metadata that was read last.
     metadata_digest: Option<u64>,
     /// Whether further metadata cannot change the subset.
     subset_is_settled: bool,
@@ -303,7 +303,7 @@ impl IncomingBody {
     }
 }
 
-/// The parser that a configuration names to have requests of `api` read.
+/// The parser that a configuration must name to read requests of `api`.
 fn parser_of(api: Api) -> Parser {
     match api {
         Api::Completions

@@ -183,7 +183,7 @@ fn pick_best(
     let tokens = prompt.map_or(0, |prompt| prompt.unmatched_tokens(reader));
     pick.matched_blocks = Some(matched);
     pick.is_old = prefixes.zip(prompt).is_some_and(|(prefixes, prompt)| {
-        prefixes.is_old(first, (prompt.names, matched), pick.started_at)
+        prefixes.last_uses.is_old(first, prompt.names, matched, pick.started_at)
     });
     if matched == 0 && request.wants_cached() {
         return Err(RequestRefusal::NotCached);

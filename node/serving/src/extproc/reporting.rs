@@ -175,7 +175,7 @@ impl Reporter {
         if HANDLES_MAX <= self.recorders.len() {
             self.recorders.clear();
         }
-        let recorder = self.service.requests.recorder((model, target), fairness, record.priority);
+        let recorder = self.service.requests.recorder(model, target, fairness, record.priority);
         self.recorders.insert(self.key.clone(), Arc::clone(&recorder));
         recorder
     }

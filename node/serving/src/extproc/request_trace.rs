@@ -22,7 +22,7 @@ pub(super) struct RequestTrace {
 }
 
 impl RequestTrace {
-    /// Begins the span of a request, if it is sampled, and has the request carry it on. The caller is the gateway's own span
+    /// Begins the span of a request, if it is sampled, and records the header that passes it on. The caller is the gateway's own span
     /// if there is one, else the client's.
     pub(super) fn begin(
         traces: &Traces,

@@ -48,7 +48,7 @@ pub(super) struct ResponseWatch {
     pub(super) outcome: Option<OutcomeWatch>,
     /// `None` if the answer tells nothing of the prompt.
     believed: Option<BelievedPrompt>,
-    /// Those of endpoints that the client is told beside the answering one.
+    /// Session tokens for the endpoints of the other stages.
     session_tokens: Vec<SessionToken>,
     /// Where the response's id is bound to its endpoint, and for which profiles, if later requests may continue it.
     continued_by: Option<(Prefixes, Vec<String>)>,

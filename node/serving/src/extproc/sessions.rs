@@ -23,7 +23,7 @@ pub(super) fn named<'r>(
     bindings.iter().map(name).collect()
 }
 
-/// Has every endpoint that serves a part of `request` `sighted` with what it keeps, the one that answers last.
+/// Calls `sighted` for every endpoint that serves a part of `request`, with what it keeps. The one that answers is last.
 pub(super) fn sight(
     request: &IncomingRequest,
     decision: &Decision<'_>,

@@ -64,7 +64,7 @@ pub fn countable(value: &str) -> &str {
 
 /// Bounds the label sets that the page shows, and those with distributions of their own.
 #[derive(Debug)]
-pub(super) struct Cap {
+pub(super) struct ShownLabels {
     /// The fairness ids that are named, and how many may be.
     tenants: BTreeSet<String>,
     tenants_max: usize,
@@ -81,7 +81,7 @@ pub(super) struct Cap {
     merged: u64,
 }
 
-impl Default for Cap {
+impl Default for ShownLabels {
     fn default() -> Self {
         Self {
             tenants: BTreeSet::new(),
@@ -96,7 +96,7 @@ impl Default for Cap {
     }
 }
 
-impl Cap {
+impl ShownLabels {
     pub(super) fn name_tenants(&mut self, tenants_max: usize) {
         self.tenants_max = tenants_max;
     }
@@ -224,27 +224,32 @@ mod tests {
     use super::*;
     use crate::metrics::{Failure, Finished, PickMetrics, RequestMetrics};
 
-    fn bounded(cap: &mut Cap, model: &str, target: &str, fairness_id: &str) -> RequestLabels {
-        cap.bounded(&RequestLabels::new(model, target, fairness_id, 0))
+    fn bounded(
+        shown: &mut ShownLabels,
+        model: &str,
+        target: &str,
+        fairness_id: &str,
+    ) -> RequestLabels {
+        shown.bounded(&RequestLabels::new(model, target, fairness_id, 0))
     }
 
     #[test]
     fn so_many_tenants_are_named_as_the_operator_allows() {
         for (tenants_max, named) in [(0, [OTHER; 3]), (2, ["a", "b", OTHER])] {
-            let cap = &mut Cap::default();
-            cap.name_tenants(tenants_max);
-            let labels = ["a", "b", "c"].map(|tenant| bounded(cap, "m", "m", tenant).fairness_id);
+            let shown = &mut ShownLabels::default();
+            shown.name_tenants(tenants_max);
+            let labels = ["a", "b", "c"].map(|tenant| bounded(shown, "m", "m", tenant).fairness_id);
             assert_eq!(labels, named);
-            assert_eq!(bounded(cap, "m", "m", "a").fairness_id, named[0]);
+            assert_eq!(bounded(shown, "m", "m", "a").fairness_id, named[0]);
         }
     }
 
     #[test]
     fn a_thousand_models_have_labels_of_their_own_and_not_many_more() {
-        let cap = &mut Cap::default();
+        let shown = &mut ShownLabels::default();
         let name = |number| format!("model-{number}");
         let mut ask = |number| {
-            bounded(cap, &name(number), &name(number), DEFAULT_TENANT).model_name == name(number)
+            bounded(shown, &name(number), &name(number), DEFAULT_TENANT).model_name == name(number)
         };
         assert!((0..1000).all(&mut ask));
         assert!(!(1000..1100).all(&mut ask));
@@ -253,18 +258,18 @@ mod tests {
 
     #[test]
     fn the_first_tenants_have_distributions_of_their_own_after_many_models() {
-        let cap = &mut Cap::default();
+        let shown = &mut ShownLabels::default();
         for number in 0..100 {
-            bounded(cap, &format!("model-{number}"), "", DEFAULT_TENANT);
+            bounded(shown, &format!("model-{number}"), "", DEFAULT_TENANT);
         }
-        let set = bounded(cap, "model-1", "", "team-a");
-        assert_eq!(cap.detailed(&set), set);
+        let set = bounded(shown, "model-1", "", "team-a");
+        assert_eq!(shown.detailed(&set), set);
     }
 
     #[test]
     fn a_value_too_long_for_a_label_is_counted_as_other() {
         let (longest, too_long) = ("m".repeat(VALUE_BYTES_MAX), "m".repeat(VALUE_BYTES_MAX + 1));
-        let labels = bounded(&mut Cap::default(), &longest, &too_long, &too_long);
+        let labels = bounded(&mut ShownLabels::default(), &longest, &too_long, &too_long);
         assert_eq!(labels.model_name, longest);
         assert_eq!((&*labels.target_model_name, &*labels.fairness_id), (OTHER, OTHER));
     }
@@ -280,41 +285,41 @@ mod tests {
     }
 
     /// Sets of tenants of 20 models, in the order of asking.
-    fn ask(cap: &mut Cap, tenants: usize) {
+    fn ask(shown: &mut ShownLabels, tenants: usize) {
         for number in 0..tenants {
             let model = format!("model-{}", number % 20);
-            bounded(cap, &model, &model, &format!("tenant-{number}"));
+            bounded(shown, &model, &model, &format!("tenant-{number}"));
         }
     }
 
     #[test]
     fn tenants_beyond_the_bound_are_counted_together_by_model() {
-        let cap = &mut Cap::default();
-        ask(cap, 700);
-        assert_eq!(cap.sets.len(), 700);
-        ask(cap, 990);
-        let beyond = bounded(cap, "model-7", "model-7", "one more");
+        let shown = &mut ShownLabels::default();
+        ask(shown, 700);
+        assert_eq!(shown.sets.len(), 700);
+        ask(shown, 990);
+        let beyond = bounded(shown, "model-7", "model-7", "one more");
         assert_eq!((&*beyond.model_name, &*beyond.fairness_id), ("model-7", OTHER));
-        assert_eq!(bounded(cap, "model-3", "model-3", "tenant-3").fairness_id, "tenant-3");
+        assert_eq!(bounded(shown, "model-3", "model-3", "tenant-3").fairness_id, "tenant-3");
     }
 
     #[test]
     fn label_sets_of_any_length_take_bounded_space_on_the_page() {
-        let cap = &mut Cap::default();
+        let shown = &mut ShownLabels::default();
         for number in 0..900 {
             let long = format!("{number:0>VALUE_BYTES_MAX$}");
-            bounded(cap, &long, &long, &long);
+            bounded(shown, &long, &long, &long);
         }
-        let lines: usize = cap.sets.keys().map(|set| LINE_BYTES + set.bytes()).sum();
-        assert_eq!(lines, cap.sets_bytes);
+        let lines: usize = shown.sets.keys().map(|set| LINE_BYTES + set.bytes()).sum();
+        assert_eq!(lines, shown.sets_bytes);
         assert!(lines <= SETS_BYTES_MAX + MODELS_BYTES_MAX);
         let one_more = format!("{:0>VALUE_BYTES_MAX$}", 900);
-        assert_eq!(bounded(cap, &one_more, &one_more, &one_more), RequestLabels::other());
+        assert_eq!(bounded(shown, &one_more, &one_more, &one_more), RequestLabels::other());
     }
 
     /// Counts everything that can be counted of requests with these labels.
     fn fill(requests: &RequestMetrics, [model, target, fairness_id]: [&str; 3]) {
-        let recorder = requests.recorder((model, target), fairness_id, 0);
+        let recorder = requests.recorder(model, target, fairness_id, 0);
         recorder.picked(1);
         recorder.chunk_came_after(Duration::from_secs(1), 1);
         for failure in Failure::ALL {
@@ -374,27 +379,27 @@ mod tests {
 
     #[test]
     fn three_hundred_models_have_distributions_of_their_own() {
-        let cap = &mut Cap::default();
+        let shown = &mut ShownLabels::default();
         for number in 0..300 {
             let name = format!("adapter-{number}");
-            let set = bounded(cap, &name, &name, DEFAULT_TENANT);
-            assert_eq!(cap.detailed(&set), set);
+            let set = bounded(shown, &name, &name, DEFAULT_TENANT);
+            assert_eq!(shown.detailed(&set), set);
         }
     }
 
     #[test]
     fn distributions_of_a_model_are_its_own_though_tenants_came_first() {
-        let cap = &mut Cap::default();
+        let shown = &mut ShownLabels::default();
         for number in 0..100 {
-            bounded(cap, "chat", "chat", &format!("tenant-{number}"));
+            bounded(shown, "chat", "chat", &format!("tenant-{number}"));
         }
-        let detailed = |cap: &mut Cap, model, tenant| {
-            let set = bounded(cap, model, model, tenant);
-            let RequestLabels { model_name, fairness_id, .. } = cap.detailed(&set);
+        let detailed = |shown: &mut ShownLabels, model, tenant| {
+            let set = bounded(shown, model, model, tenant);
+            let RequestLabels { model_name, fairness_id, .. } = shown.detailed(&set);
             (model_name, fairness_id)
         };
-        assert_eq!(detailed(cap, "chat", "tenant-1"), ("chat".to_owned(), "tenant-1".to_owned()));
-        assert_eq!(detailed(cap, "chat", "tenant-99"), ("chat".to_owned(), OTHER.to_owned()));
-        assert_eq!(detailed(cap, "embed", "tenant-1"), ("embed".to_owned(), OTHER.to_owned()));
+        assert_eq!(detailed(shown, "chat", "tenant-1"), ("chat".to_owned(), "tenant-1".to_owned()));
+        assert_eq!(detailed(shown, "chat", "tenant-99"), ("chat".to_owned(), OTHER.to_owned()));
+        assert_eq!(detailed(shown, "embed", "tenant-1"), ("embed".to_owned(), OTHER.to_owned()));
     }
 }

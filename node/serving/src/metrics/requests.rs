@@ -17,7 +17,7 @@ use super::{
     catalogue::{Catalogue, Series as _},
     current_help, current_name,
     histogram::SharedHistogram,
-    labels::{Cap, RequestLabels},
+    labels::{RequestLabels, ShownLabels},
     legacy_help,
     recorder::{Failure, Recorder},
 };
@@ -104,13 +104,13 @@ pub struct RequestMetrics(Arc<SharedRequests>);
 struct SharedRequests {
     catalogue: Catalogue<RequestLabels, Recorder>,
     /// No serving thread locks it.
-    cap: Mutex<Cap>,
+    shown: Mutex<ShownLabels>,
 }
 
 impl RequestMetrics {
     pub fn register(registry: &mut Registry) -> Self {
-        let (catalogue, cap) = (Catalogue::new(RequestLabels::other()), Mutex::default());
-        let metrics = Self(Arc::new(SharedRequests { catalogue, cap }));
+        let (catalogue, shown) = (Catalogue::new(RequestLabels::other()), Mutex::default());
+        let metrics = Self(Arc::new(SharedRequests { catalogue, shown }));
         registry.register_collector(Box::new(metrics.clone()));
         metrics
     }
@@ -119,7 +119,8 @@ impl RequestMetrics {
     /// no lock.
     pub fn recorder(
         &self,
-        (model, target): (&str, &str),
+        model: &str,
+        target: &str,
         fairness_id: &str,
         priority: i32,
     ) -> Arc<Recorder> {
@@ -128,28 +129,28 @@ impl RequestMetrics {
 
     /// Collects the recorders that threads have made since the last call.
     pub fn collect_series(&self) {
-        let mut cap = self.cap();
-        self.0.catalogue.collect(|labels| cap.bounded(&labels));
+        let mut shown = self.shown();
+        self.0.catalogue.collect(|labels| shown.bounded(&labels));
     }
 
-    /// Has metrics name so many fairness ids at most.
+    /// Limits how many fairness ids appear in metrics by name.
     pub fn name_tenants(&self, tenants_max: usize) {
-        self.cap().name_tenants(tenants_max);
+        self.shown().name_tenants(tenants_max);
     }
 
     /// How often requests were counted together with others, since the page would be too long.
     pub fn merged(&self) -> u64 {
-        self.cap().merged()
+        self.shown().merged()
     }
 
     /// Bytes of labels on the metrics page, and their bound.
     pub fn label_bytes(&self) -> (u64, u64) {
-        let (used, max) = self.cap().bytes();
+        let (used, max) = self.shown().bytes();
         (used as u64, max as u64)
     }
 
-    fn cap(&self) -> MutexGuard<'_, Cap> {
-        self.0.cap.lock().unwrap_or_else(PoisonError::into_inner)
+    fn shown(&self) -> MutexGuard<'_, ShownLabels> {
+        self.0.shown.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -160,10 +161,10 @@ impl Collector for RequestMetrics {
         if sums.is_empty() {
             return Ok(());
         }
-        let cap = self.cap();
-        let details = grouped(&sums, |labels| cap.detailed(labels));
-        let merged = cap.merged();
-        drop(cap);
+        let shown = self.shown();
+        let details = grouped(&sums, |labels| shown.detailed(labels));
+        let merged = shown.merged();
+        drop(shown);
         let mut page = RequestPage { encoder };
         page.merged(merged)?;
         page.current(&sums, &details)?;

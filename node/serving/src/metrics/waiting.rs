@@ -53,7 +53,8 @@ impl WaitingCounts {
     /// Counts a request for `model`, which `target` serves.
     pub fn count(
         &self,
-        (model, target): (&str, &str),
+        model: &str,
+        target: &str,
         tenant: &str,
         priority: i32,
         bytes: u64,
@@ -112,7 +113,7 @@ mod tests {
     fn a_request_counts_for_its_model_while_it_waits() {
         let counts = WaitingCounts::default();
         assert_eq!((waiting(&counts, ""), waiting(&counts, "chat")), (Some(0), None));
-        let request = counts.count(("chat", "chat-v1"), "team-a", 3, 100);
+        let request = counts.count("chat", "chat-v1", "team-a", 3, 100);
         let labels = RequestLabels::new("chat", "chat-v1", "team-a", 3);
         let expected = (labels, WaitingSum { requests: 1, bytes: 100 });
         assert!(counts.sums().contains(&expected), "{:?}", counts.sums());
@@ -124,12 +125,12 @@ mod tests {
     fn clients_cannot_make_the_page_grow_by_naming_models() {
         let counts = WaitingCounts::default();
         let all: Vec<_> = (0..2 * SETS_MAX)
-            .map(|number| counts.count((&number.to_string(), "t"), "a", 0, 1))
+            .map(|number| counts.count(&number.to_string(), "t", "a", 0, 1))
             .collect();
         assert!(counts.sums().len() <= SETS_MAX + 1);
         assert_eq!(counts.sums().iter().map(|(_, sum)| sum.requests).sum::<u64>(), 400);
         drop(all);
-        let _late = counts.count(("late", "late"), "a", 0, 1);
+        let _late = counts.count("late", "late", "a", 0, 1);
         assert_eq!(waiting(&counts, "late"), Some(1));
     }
 }

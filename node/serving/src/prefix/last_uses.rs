@@ -33,7 +33,8 @@ impl LastUses {
     pub fn is_old(
         &self,
         endpoint: &PoolEndpoint,
-        (prompt, matched): (&[BlockHash], u32),
+        prompt: &[BlockHash],
+        matched: u32,
         now: Instant,
     ) -> bool {
         let matched = matched as usize;
@@ -81,15 +82,15 @@ mod tests {
         let start = clock::now();
         let (uses, after) = (LastUses::new(start), |seconds| start + Duration::from_secs(seconds));
         let (a, b, chain) = (endpoint("a", 0), endpoint("b", 1), blocks((1..=9).map(|n| n << 33)));
-        assert!(!uses.is_old(&a, (&chain[..4], 0), after(0)));
+        assert!(!uses.is_old(&a, &chain[..4], 0, after(0)));
         // Nobody knows how long its cache lasts.
-        assert!(!uses.is_old(&a, (&chain[..5], 4), after(50)));
+        assert!(!uses.is_old(&a, &chain[..5], 4, after(50)));
         a.in_flight.set_cache_turnover(Some(Duration::from_secs(100)));
         b.in_flight.set_cache_turnover(Some(Duration::from_secs(100)));
-        assert!(!uses.is_old(&a, (&chain[..6], 5), after(99)), "49 seconds");
-        assert!(uses.is_old(&a, (&chain[..7], 6), after(149)), "50 seconds");
-        assert!(!uses.is_old(&a, (&chain[..9], 8), after(500)), "it never had those");
-        assert!(!uses.is_old(&b, (&chain[..9], 7), after(500)), "another endpoint");
+        assert!(!uses.is_old(&a, &chain[..6], 5, after(99)), "49 seconds");
+        assert!(uses.is_old(&a, &chain[..7], 6, after(149)), "50 seconds");
+        assert!(!uses.is_old(&a, &chain[..9], 8, after(500)), "it never had those");
+        assert!(!uses.is_old(&b, &chain[..9], 7, after(500)), "another endpoint");
     }
 
     #[test]

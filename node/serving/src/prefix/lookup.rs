@@ -77,7 +77,7 @@ impl Prefixes {
     pub fn new(
         params: HashParams,
         settings: PrefixSettings,
-        bounds: SightingLimits,
+        limits: SightingLimits,
         metrics: PrefixMetrics,
         token_lengths: TokenLengths,
     ) -> Self {
@@ -90,10 +90,10 @@ impl Prefixes {
             latest: Arc::default(),
             last_uses: Arc::new(LastUses::new(clock::now())),
             settings,
-            intake: Intake::new(bounds.sightings_waiting_max),
-            withdrawals: Intake::new(bounds.sightings_waiting_max),
-            proposals: Intake::new(bounds.sightings_waiting_max),
-            allowance: Arc::new(Allowance::new(bounds.sightings_bytes_max)),
+            intake: Intake::new(limits.sightings_waiting_max),
+            withdrawals: Intake::new(limits.sightings_waiting_max),
+            proposals: Intake::new(limits.sightings_waiting_max),
+            allowance: Arc::new(Allowance::new(limits.sightings_bytes_max)),
             metrics,
             token_lengths,
             joined: watch::Sender::new(false),
@@ -152,8 +152,7 @@ impl Prefixes {
                 }
             }
             for source in [Some(&published.overlay), log].into_iter().flatten() {
-                let room = (&mut scratch.depths, scratch.deepest.as_mut_slice());
-                deepen(source, chain, &scratch.slots, room);
+                deepen(source, chain, &scratch.slots, &mut scratch.depths, &mut scratch.deepest);
             }
             let row = match scratch.subject(number as usize) {
                 ChainSubject::Prompt => Some(scratch.matched.as_mut_slice()),
@@ -165,16 +164,6 @@ impl Prefixes {
                 *matched += deepest;
             }
         }
-    }
-
-    /// See [`LastUses::is_old`].
-    pub fn is_old(
-        &self,
-        endpoint: &PoolEndpoint,
-        (prompt, matched): (&[BlockHash], u32),
-        now: Instant,
-    ) -> bool {
-        self.last_uses.is_old(endpoint, (prompt, matched), now)
     }
 
     /// Statistics of the log's index; zeros until this replica has it.
@@ -340,7 +329,8 @@ fn deepen(
     source: &IndexSource,
     chain: &[BlockHash],
     slots: &[u32],
-    (depths, deepest): (&mut Vec<u32>, &mut [u32]),
+    depths: &mut Vec<u32>,
+    deepest: &mut [u32],
 ) {
     depths.resize(source.reader.slots(), 0);
     if source.reader.depths(chain, depths) != 0 {

@@ -39,7 +39,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct RequestQueue(Arc<SharedQueue>);
 
-/// What a queue goes by.
+/// What a queue is made from.
 #[derive(Clone, Debug)]
 pub struct QueueArguments {
     pub settings: FlowSettings,
@@ -167,7 +167,7 @@ impl RequestQueue {
         is_below(saturation, settings.ceiling(priority, saturation, 1))
     }
 
-    /// Has a request wait, whose verdict is sent to `address`.
+    /// Queues a request. Its verdict is sent to `address`.
     pub fn push(
         &self,
         request: &WaitingRequest,
@@ -201,7 +201,7 @@ impl RequestQueue {
         Ok(QueuedRequest { queue: self.clone(), ticket, behind })
     }
 
-    /// Learns of a request of `tenant` whose response is over.
+    /// Counts a finished request as service to `tenant`.
     pub fn answered(&self, priority: i32, tenant: &str, request: CountedRequest) {
         match self.settings().band(priority).fairness {
             Fairness::None | Fairness::RoundRobin => {}
@@ -225,7 +225,7 @@ impl RequestQueue {
         &self.0.arguments.settings
     }
 
-    /// Has the dispatcher look at once.
+    /// Wakes the dispatcher.
     pub(super) fn wake(&self) {
         self.0.due.notify_one();
     }
@@ -332,7 +332,7 @@ impl RequestQueue {
 
     /// The pool's room, and whether it has no endpoints.
     pub(super) fn room(&self, now: Instant) -> (PoolRoom, bool) {
-        // Before the detector looks: a request that is picked for in between then counts twice, and not never.
+        // Before the detector looks: a request that is picked for in between then counts twice rather than not at all.
         let released = [&*self.0.released, &self.0.released_elsewhere];
         let released = released.map(|released| f64::from(released.load(Ordering::Acquire)));
         let (mut room, is_empty) =
@@ -401,7 +401,7 @@ impl RequestQueue {
         priority < 0 && self.settings().evicts
     }
 
-    /// Makes a running request one that may end. It learns so at `address`.
+    /// Allows a running request to be evicted. The verdict is sent to `address`.
     pub fn register_evictable(&self, priority: i32, address: ReplyAddress) -> EvictableRequest {
         self.0.running.begin(priority, address)
     }
@@ -421,7 +421,7 @@ impl RequestQueue {
         let goes_by_metrics = detector.plugin.sees_all_requests();
         let is_known = |member: &Member| member.load(now, *load_age_max).is_some();
         if goes_by_metrics && !view.load().members.iter().any(is_known) {
-            // Unknown loads count as full. Nobody ends for that.
+            // Unknown loads count as full. That is no reason to evict.
             return true;
         }
         let shows_after = if goes_by_metrics { *load_age_max } else { EVICTION_GRACE };
@@ -467,8 +467,10 @@ impl RequestQueue {
     /// said before does not count.
     pub fn hear(
         &self,
-        (replica, begins): (u64, bool),
-        (rows, tallies): (Vec<QueuedTenant>, QueueTallies),
+        replica: u64,
+        begins: bool,
+        rows: Vec<QueuedTenant>,
+        tallies: QueueTallies,
         made_at: Instant,
     ) {
         self.hear_tallies(replica, tallies);

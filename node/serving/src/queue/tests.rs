@@ -75,7 +75,7 @@ impl Replica {
         let begins = self.told == 0;
         let reported = self.queue.reported();
         let rows = self.queue.report(&mut self.told, reported, now);
-        other.queue.hear((self.start, begins), (rows, reported.tallies), now);
+        other.queue.hear(self.start, begins, rows, reported.tallies, now);
     }
 
     /// Where verdicts on a request are sent.
@@ -229,7 +229,7 @@ fn autoscalers_find_what_waits_for_a_model_under_both_names() {
     let mut registry = Registry::default();
     let replica = Replica::of(&PublishedView::new(), 1);
     registry.register_collector(Box::new(replica.queue.clone()));
-    let _waits = replica.queue.metrics().waiting().count(("chat", "chat-v1"), "team-a", 0, 9);
+    let _waits = replica.queue.metrics().waiting().count("chat", "chat-v1", "team-a", 0, 9);
     let mut page = String::new();
     prometheus_client::encoding::text::encode(&mut page, &registry).unwrap();
     let labels = "fairness_id=\"team-a\",priority=\"0\",inference_pool=\"\",model_name=\"chat\",\

@@ -262,9 +262,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<S> {
                 self.http2.go_away();
             }
             if self.idle.check_at() <= now {
-                let streams = (self.http2.active_streams(), self.http2.last_stream());
+                let scarce = self.streams.connections_are_scarce();
                 // A client that ignores GOAWAY is not sent another at the next check.
-                if self.idle.check(now, streams, self.streams.connections_are_scarce()) {
+                if self.idle.check(
+                    now,
+                    self.http2.active_streams(),
+                    self.http2.last_stream(),
+                    scarce,
+                ) {
                     self.http2.go_away();
                 }
             }

@@ -32,8 +32,13 @@ impl IdleCheck {
     }
 
     /// Takes the number of open streams and the id of the last one; true if the connection is to be closed.
-    pub(super) fn check(&mut self, now: Instant, streams: (usize, u32), scarce: bool) -> bool {
-        let (open, last_stream) = streams;
+    pub(super) fn check(
+        &mut self,
+        now: Instant,
+        open: usize,
+        last_stream: u32,
+        scarce: bool,
+    ) -> bool {
         self.check_at = now + CHECK_INTERVAL;
         if 0 < open || last_stream != self.last_stream {
             self.last_stream = last_stream;
@@ -55,12 +60,15 @@ mod tests {
         let now = clock::now();
         let idle = &mut IdleCheck::new(now);
         let used = [(1, 1), (1, 1), (0, 3)];
-        assert!(used.into_iter().all(|streams| !idle.check(now, streams, true)), "it was in use");
-        let closed_after = (1..100).find(|_| idle.check(now, (0, 3), false));
+        assert!(
+            used.into_iter().all(|(open, last)| !idle.check(now, open, last, true)),
+            "it was in use"
+        );
+        let closed_after = (1..100).find(|_| idle.check(now, 0, 3, false));
         assert_eq!(
             closed_after.map(|idle_checks: u32| idle_checks * CHECK_INTERVAL),
             Some(Duration::from_mins(10))
         );
-        assert!(!idle.check(now, (0, 5), true) && idle.check(now, (0, 5), true));
+        assert!(!idle.check(now, 0, 5, true) && idle.check(now, 0, 5, true));
     }
 }

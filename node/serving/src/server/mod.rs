@@ -164,7 +164,7 @@ fn accept(
                 continue;
             };
             let least_busy = threads.iter().min_by_key(|thread| thread.connections());
-            if !least_busy.is_some_and(|thread| thread.assign((socket, permit))) {
+            if !least_busy.is_some_and(|thread| thread.assign(socket, permit)) {
                 service.streams.refused_by(Bound::Connections);
                 tracing::warn!("a connection was closed: the serving thread does not keep up");
             }

@@ -46,7 +46,7 @@ pub(super) struct ServedStreams {
     /// Most were answered long before.
     deadlines: VecDeque<(Instant, StreamId)>,
     leave_check_at: Option<Instant>,
-    /// Streams that end as soon as all that was received is answered.
+    /// Streams that end as soon as everything they received is answered.
     leaving: Vec<StreamId>,
     /// Streams that are [`Serves::NoMessage`].
     silent: usize,
@@ -59,11 +59,11 @@ struct ServedStream {
     opened_at: Instant,
     last_message_at: Instant,
     caller: CallingGateway,
-    /// Whether it is among those that end as soon as all that was received is answered.
+    /// Whether it is in [`ServedStreams::leaving`].
     leaves: bool,
 }
 
-/// What streams are served with during one turn of the connection.
+/// What serving a stream needs during one turn of the connection.
 struct TurnContext<'t> {
     http2: &'t mut Connection,
     context: &'t mut ThreadContext,
@@ -78,7 +78,7 @@ enum Serves {
     Health,
 }
 
-/// How the waits of a connection's requests end. There is no channel before the first has to wait.
+/// The queue's verdicts on a connection's requests.
 #[derive(Default)]
 struct Verdicts(Option<VerdictChannel>);
 
@@ -363,7 +363,7 @@ impl ServedStreams {
         }
     }
 
-    /// Has the request on a stream wait.
+    /// Queues the request of a stream.
     fn wait(&mut self, id: StreamId, turn: &mut TurnContext<'_>) {
         let address = self.address(id);
         let Some(exchange) = self.exchange(id, turn) else { return };
@@ -377,7 +377,7 @@ impl ServedStreams {
         ReplyAddress { connection: connection.clone(), stream: id }
     }
 
-    /// Goes on with the requests whose waits have ended, and has `cx` woken for the next ones; false if some are left after
+    /// Goes on with the requests whose waits have ended, and wakes `cx` for the next ones; false if some are left after
     /// `turn_max`.
     pub(super) fn poll_verdicts(
         &mut self,
@@ -485,8 +485,8 @@ impl ServedStreams {
         }
     }
 
-    /// Ends with OK the streams that are to be left, and by whose end no data is lost. To be called when nothing that was
-    /// received is unanswered. True if any ended.
+    /// Ends the marked streams with OK. Call it when everything that was received has been answered.
+    /// True if any ended.
     pub(super) fn end_left(&mut self, http2: &mut Connection) -> bool {
         if self.leaving.is_empty() {
             return false;
@@ -512,7 +512,7 @@ impl ServedStreams {
         ended
     }
 
-    /// Marks the streams for which `when` is true and by whose end no data is lost.
+    /// Marks the streams for which `when` is true and that can end without losing data.
     fn leave(&mut self, when: impl Fn(&ServedStream) -> bool) {
         for stream in self.open.iter_mut().flatten() {
             let may_leave = match &stream.serves {

@@ -67,9 +67,9 @@ impl ThreadHandle {
     }
 
     /// Assigns a connection to the thread; false if the thread does not keep up.
-    pub(super) fn assign(&self, accepted: Accepted) -> bool {
+    pub(super) fn assign(&self, socket: std::net::TcpStream, permit: ConnectionPermit) -> bool {
         self.connections.fetch_add(1, Ordering::Relaxed);
-        let taken = self.sockets.try_send(accepted).is_ok();
+        let taken = self.sockets.try_send((socket, permit)).is_ok();
         if !taken {
             self.connections.fetch_sub(1, Ordering::Relaxed);
         }

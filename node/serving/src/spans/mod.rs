@@ -48,7 +48,7 @@ pub struct Traces {
     baggage: Arc<[String]>,
 }
 
-/// Has nothing recorded on this thread as long as the guard is there: what happens is part of a request that is not sampled.
+/// Records nothing on this thread until the guard is dropped: what happens is part of a request that is not sampled.
 pub fn enter_unsampled() -> ContextGuard {
     Context::enter_telemetry_suppressed_scope()
 }
@@ -59,7 +59,7 @@ impl Traces {
         Self { tracer, sampling, baggage: baggage.into() }
     }
 
-    /// Has `span` tell what the operator wants to know of a request's baggage. `header` gives its headers.
+    /// Adds to `span` the parts of a request's baggage that the operator asked for. `header` gives its headers.
     pub fn add_baggage<'a>(
         &self,
         span: &mut OpenSpan,

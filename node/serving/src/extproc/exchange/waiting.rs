@@ -31,7 +31,7 @@ pub(super) struct OpenWait {
 }
 
 impl Exchange {
-    /// Has the request wait after [`Flow::Waits`]. The verdict is sent to `address`, for [`Self::on_verdict`].
+    /// Queues the request after [`Flow::Waits`]. The verdict is sent to `address`, for [`Self::on_verdict`].
     pub fn wait(
         &mut self,
         address: ReplyAddress,
@@ -63,10 +63,13 @@ impl Exchange {
         match queue.push(&waiting, address) {
             Ok(queued) => {
                 let record = &self.record;
-                let (models, tenant) =
-                    ((&*record.model, record.target_model()), record.fairness_id());
-                let counts = queue.metrics().waiting();
-                let counted = counts.count(models, tenant, record.priority, record.request_bytes);
+                let counted = queue.metrics().waiting().count(
+                    &record.model,
+                    record.target_model(),
+                    record.fairness_id(),
+                    record.priority,
+                    record.request_bytes,
+                );
                 self.queued = Some(OpenWait { queued, since: now, _counted: counted });
                 Flow::Open
             }
