@@ -68,13 +68,13 @@ impl Bounds {
     }
 
     /// Whether three quarters of the connections are taken, so that idle ones should be closed.
-    pub fn connections_are_scarce(&self) -> bool {
+    pub(crate) fn connections_are_scarce(&self) -> bool {
         let scarce = self.limits.connections_max - self.limits.connections_max / 4;
         scarce <= self.connections.load(Ordering::Relaxed)
     }
 
     /// Counts a stream until [`Self::stream_closed`]; false, without counting it, at the bound.
-    pub fn admit_stream(&self) -> bool {
+    pub(crate) fn admit_stream(&self) -> bool {
         let has_room = self.streams.fetch_add(1, Ordering::Relaxed) < self.limits.streams_max;
         if !has_room {
             self.stream_closed();
@@ -97,7 +97,7 @@ impl Bounds {
         self.streams.load(Ordering::Relaxed)
     }
 
-    pub fn stream_closed(&self) {
+    pub(crate) fn stream_closed(&self) {
         self.streams.fetch_sub(1, Ordering::Relaxed);
     }
 

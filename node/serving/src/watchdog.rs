@@ -28,7 +28,7 @@ struct Beats {
 
 /// The kernel's state of a thread that does not beat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ThreadState {
+enum ThreadState {
     /// It runs, or would if a core were free. `ran` is its CPU time since it began.
     Running { ran: Duration },
     /// It waits for something other than a core, or its state is unknown.
@@ -68,11 +68,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a thread may go without a heartbeat: in its own CPU time while it runs, else in the watchdog's
 /// time.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Finds threads that hang. Pure: the time between checks is an argument.
 #[derive(Debug)]
-pub struct HeartbeatMonitor {
+struct HeartbeatMonitor {
     threads: Vec<WatchedThread>,
 }
 
@@ -86,7 +86,7 @@ struct WatchedThread {
 }
 
 impl HeartbeatMonitor {
-    pub fn new(heartbeats: impl IntoIterator<Item = Heartbeat>) -> Self {
+    fn new(heartbeats: impl IntoIterator<Item = Heartbeat>) -> Self {
         let threads = heartbeats
             .into_iter()
             .map(|heartbeat| WatchedThread {
@@ -106,7 +106,7 @@ impl HeartbeatMonitor {
     /// threads that it watches, and that is not a hang. Nor is it one when a thread is runnable and gets no
     /// core, as in a throttled container: of a runnable thread only the CPU time counts, which `thread`
     /// returns.
-    pub fn check(
+    fn check(
         &mut self,
         elapsed: Duration,
         thread: impl Fn(&Heartbeat) -> ThreadState,

@@ -9,16 +9,9 @@ use convoy_proto::hot::{
 };
 
 use super::{
-    chunks::BodyChunks,
-    conversation::{EnvoyAnswer, ExchangeHalf},
-    incoming_request::IncomingRequest,
-    names,
-    outbox::Outbox,
-    picked_endpoint::PickedEndpoint,
-    record::RequestRecord,
-    refusal::RequestRefusal,
-    response_watch::ResponseWatch,
-    thread_context::ThreadContext,
+    chunks::BodyChunks, conversation::EnvoyAnswer, incoming_request::IncomingRequest, names,
+    outbox::Outbox, picked_endpoint::PickedEndpoint, record::RequestRecord,
+    refusal::RequestRefusal, response_watch::ResponseWatch, thread_context::ThreadContext,
 };
 use crate::{spans::TraceParent, tenants::TenantCharge};
 
@@ -46,8 +39,7 @@ pub(super) fn write(answer: EnvoyAnswer, from: AnswerSources<'_>, context: &mut 
         }
         EnvoyAnswer::PickInBody { rewritten, is_whole } => {
             if let Some((request, picked)) = picked {
-                let rewritten = rewritten.map(|body| (body, is_whole));
-                write_pick_in_body(request, picked, from.record, rewritten, outbox);
+                write_pick_in_body(request, picked, from.record, rewritten, is_whole, outbox);
             }
         }
         EnvoyAnswer::PickInTrailers => {
@@ -59,10 +51,10 @@ pub(super) fn write(answer: EnvoyAnswer, from: AnswerSources<'_>, context: &mut 
                 });
             }
         }
-        EnvoyAnswer::Headers(ExchangeHalf::Request) => outbox.push(BodyChunks::new(), |out| {
+        EnvoyAnswer::Headers(Direction::Request) => outbox.push(BodyChunks::new(), |out| {
             answer::headers(Direction::Request, [], &AnswerMutations::default(), out);
         }),
-        EnvoyAnswer::Headers(ExchangeHalf::Response) => {
+        EnvoyAnswer::Headers(Direction::Response) => {
             if let Some(watch) = from.watch {
                 let report_served = context.service.behaviour.report_served;
                 let mut told = watch.endpoint_headers(&context.service.config);
@@ -73,15 +65,15 @@ pub(super) fn write(answer: EnvoyAnswer, from: AnswerSources<'_>, context: &mut 
             }
         }
         EnvoyAnswer::BodyAsIs(half) => {
-            let response = from.watch.filter(|_| half == ExchangeHalf::Response);
+            let response = from.watch.filter(|_| half == Direction::Response);
             let renamed = response.and_then(|watch| watch.renamed.clone());
             let mutations = AnswerMutations::default();
             outbox.push(renamed.iter().cloned().collect(), |out| {
                 answer::numbers(&usage_numbers(half, from.record, usage_reports), out);
                 match &renamed {
-                    None => answer::body_unchanged(direction(half), [], &mutations, out),
+                    None => answer::body_unchanged(half, [], &mutations, out),
                     Some(body) => {
-                        answer::body_replaced(direction(half), [], &mutations, body.len(), out);
+                        answer::body_replaced(half, [], &mutations, body.len(), out);
                     }
                 }
             });
@@ -91,13 +83,13 @@ pub(super) fn write(answer: EnvoyAnswer, from: AnswerSources<'_>, context: &mut 
             let reports = if end_of_stream { usage_reports } else { &[] };
             outbox.push(pieces, |out| {
                 answer::numbers(&usage_numbers(half, from.record, reports), out);
-                answer::streamed_body(direction(half), bytes, end_of_stream, out);
+                answer::streamed_body(half, bytes, end_of_stream, out);
             });
         }
         EnvoyAnswer::Trailers(half) => {
             outbox.push(BodyChunks::new(), |out| {
                 answer::numbers(&usage_numbers(half, from.record, usage_reports), out);
-                answer::trailers(direction(half), None, out);
+                answer::trailers(half, None, out);
             });
         }
     }
@@ -105,11 +97,11 @@ pub(super) fn write(answer: EnvoyAnswer, from: AnswerSources<'_>, context: &mut 
 
 /// What the gateway is told of the tokens that a response used, once it is over.
 fn usage_numbers<'r>(
-    half: ExchangeHalf,
+    half: Direction,
     record: &RequestRecord,
     reports: &'r [UsageReport],
 ) -> Vec<MetadataNumber<'r>> {
-    if half == ExchangeHalf::Request || record.response.ended_at.is_none() {
+    if half == Direction::Request || record.response.ended_at.is_none() {
         return Vec::new();
     }
     let usage = record.response.usage;
@@ -160,8 +152,7 @@ fn write_request_headers(
 ) {
     // Of a body that passes chunk by chunk, the length is the client's.
     let bytes = if request.scanned().is_some() { record.request_bytes } else { 0 };
-    let length = bytes.to_string();
-    let length = (0 < bytes).then_some((&b"Content-Length"[..], length.as_bytes()));
+    let length = (0 < bytes).then(|| bytes.to_string());
     let again = record.has_body.then(|| set_again(&request.headers)).into_iter().flatten();
     // An empty id that came with the request would replace the one made here.
     let id = names::REQUEST_ID.as_bytes();
@@ -171,9 +162,7 @@ fn write_request_headers(
             || traced.is_some_and(|(header, _)| name.eq_ignore_ascii_case(header))
     };
     let again = again.filter(|(name, _)| !is_replaced(name));
-    let made_id = made_id(request, record);
-    let set = [picked.header()].into_iter().chain(length).chain(made_id);
-    let set = set.chain(traced).chain(picked.stage_headers()).chain(again);
+    let set = pick_headers(request, picked, record, length.as_deref()).chain(again);
     let removed = routing_headers(request, picked);
     picked.with_mutations(&removed, |mutations| {
         answer::headers(Direction::Request, set, mutations, out);
@@ -184,32 +173,34 @@ fn write_pick_in_body(
     request: &IncomingRequest,
     picked: &PickedEndpoint,
     record: &RequestRecord,
-    rewritten: Option<(BodyChunks, bool)>,
+    rewritten: Option<BodyChunks>,
+    is_whole: bool,
     outbox: &mut Outbox,
 ) {
-    let Some((body, is_whole)) = rewritten else {
-        outbox.push(BodyChunks::new(), |out| {
-            let set = [picked.header()].into_iter().chain(made_id(request, record));
-            let set = set.chain(trace_header(record)).chain(picked.stage_headers());
-            picked.with_mutations(&routing_headers(request, picked), |mutations| {
-                answer::body_unchanged(Direction::Request, set, mutations, out);
-            });
-        });
-        return;
-    };
-    let length = record.request_bytes.to_string();
-    let bytes = body.iter().map(Bytes::len).sum();
-    outbox.push(body, |out| {
-        let length = is_whole.then_some((&b"Content-Length"[..], length.as_bytes()));
-        let set = [picked.header()].into_iter().chain(length);
-        let set = set.chain(made_id(request, record)).chain(trace_header(record));
-        let set = set.chain(picked.stage_headers());
-        let mut removed = routing_headers(request, picked);
-        removed.extend((!is_whole).then_some(names::CONTENT_LENGTH));
-        picked.with_mutations(&removed, |mutations| {
-            answer::body_replaced(Direction::Request, set, mutations, bytes, out);
+    let bytes: Option<usize> = rewritten.as_ref().map(|body| body.iter().map(Bytes::len).sum());
+    let length = bytes.filter(|_| is_whole).map(|_| record.request_bytes.to_string());
+    let mut removed = routing_headers(request, picked);
+    removed.extend(bytes.filter(|_| !is_whole).map(|_| names::CONTENT_LENGTH));
+    outbox.push(rewritten.unwrap_or_default(), |out| {
+        let set = pick_headers(request, picked, record, length.as_deref());
+        picked.with_mutations(&removed, |mutations| match bytes {
+            None => answer::body_unchanged(Direction::Request, set, mutations, out),
+            Some(bytes) => answer::body_replaced(Direction::Request, set, mutations, bytes, out),
         });
     });
+}
+
+/// The headers that go with a pick. `length` is that of the body, if it is set.
+fn pick_headers<'r>(
+    request: &IncomingRequest,
+    picked: &'r PickedEndpoint,
+    record: &'r RequestRecord,
+    length: Option<&'r str>,
+) -> impl Iterator<Item = (&'r [u8], &'r [u8])> {
+    let length = length.map(|length| (&b"Content-Length"[..], length.as_bytes()));
+    let id = (names::REQUEST_ID.as_bytes(), record.request_id.as_bytes());
+    let set = [picked.header()].into_iter().chain(length).chain(request.id_is_made.then_some(id));
+    set.chain(trace_header(record)).chain(picked.stage_headers())
 }
 
 /// The headers for sidecars and model servers that came with the request, and are not set here.
@@ -253,17 +244,8 @@ fn write_response_headers(
     answer::headers(Direction::Response, set, &mutations, out);
 }
 
-/// The header of an id that was made here.
-fn made_id<'r>(
-    request: &IncomingRequest,
-    record: &'r RequestRecord,
-) -> Option<(&'static [u8], &'r [u8])> {
-    let header = (names::REQUEST_ID.as_bytes(), record.request_id.as_bytes());
-    request.id_is_made.then_some(header)
-}
-
 /// The header by which the endpoint's spans belong to this request's, or are left out as it is.
-fn trace_header(record: &RequestRecord) -> Option<(&'static [u8], &[u8])> {
+fn trace_header(record: &RequestRecord) -> Option<(&[u8], &[u8])> {
     Some((TraceParent::HEADER.as_bytes(), record.traceparent.as_ref()?))
 }
 
@@ -278,11 +260,4 @@ fn set_again(headers: &HeaderList) -> impl Iterator<Item = (&[u8], &[u8])> {
         !names::is_system_owned(name)
             && headers.iter().filter(|(other, _)| other.eq_ignore_ascii_case(name)).count() == 1
     })
-}
-
-fn direction(half: ExchangeHalf) -> Direction {
-    match half {
-        ExchangeHalf::Request => Direction::Request,
-        ExchangeHalf::Response => Direction::Response,
-    }
 }

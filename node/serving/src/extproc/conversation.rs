@@ -9,6 +9,7 @@
 //! read, because only then is the prompt known; Envoy sends the body meanwhile.
 
 use bytes::Bytes;
+use convoy_proto::hot::Direction;
 
 use super::{
     body_mode::{BodyMode, Modes},
@@ -40,20 +41,13 @@ pub(super) enum Input {
     ResponseTrailers,
 }
 
-/// Which half of the exchange an answer belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ExchangeHalf {
-    Request,
-    Response,
-}
-
 /// One message to Envoy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum EnvoyAnswer {
     /// Answers the request's headers and carries the pick.
     PickInHeaders,
     /// Answers headers and changes nothing that the pick decides.
-    Headers(ExchangeHalf),
+    Headers(Direction),
     /// Answers the whole buffered request body. Carries the pick in its header mutation, and the body if
     /// it was rewritten.
     PickInBody {
@@ -65,14 +59,14 @@ pub(super) enum EnvoyAnswer {
     /// the pick is in the metadata alone.
     PickInTrailers,
     /// Lets a buffered or streamed body message pass as it is, but for the model's name in a response.
-    BodyAsIs(ExchangeHalf),
+    BodyAsIs(Direction),
     /// A piece of a full-duplex body, at most [`super::chunks::BODY_ANSWER_BYTES_MAX`] long.
     Body {
-        half: ExchangeHalf,
+        half: Direction,
         pieces: BodyChunks,
         end_of_stream: bool,
     },
-    Trailers(ExchangeHalf),
+    Trailers(Direction),
 }
 
 /// What the caller must do after the answers are sent.
@@ -248,17 +242,7 @@ impl Conversation {
 
     /// True when ending the stream with OK now would lose nothing that was sent here.
     pub(super) fn may_leave(&self) -> bool {
-        let request_is_through = match self.request {
-            RequestProgress::Sent
-            | RequestProgress::SentWithTrailers
-            | RequestProgress::Dropped => true,
-            RequestProgress::Opening
-            | RequestProgress::Gathering
-            | RequestProgress::AwaitingBody
-            | RequestProgress::Picking { .. }
-            | RequestProgress::Passing
-            | RequestProgress::AwaitingTrailers => false,
-        };
+        let request_is_through = self.request != RequestProgress::Opening && !self.owes_request();
         request_is_through && self.response != ResponseProgress::Holding
     }
 
@@ -310,32 +294,22 @@ impl Conversation {
 
     /// Ends the conversation: the caller answered Envoy directly.
     pub(super) fn finish(&mut self) {
-        self.release();
+        self.held = BufferedBody::default();
         self.request = RequestProgress::Dropped;
         self.response = ResponseProgress::Over;
     }
 
     /// Ends the stream once both halves are through.
     fn leave_if_over(&self) -> NextAction {
-        match (self.owes_request(), self.response) {
-            (false, ResponseProgress::Over) => NextAction::Leave,
-            (true, _)
-            | (
-                false,
-                ResponseProgress::Awaited | ResponseProgress::Streaming | ResponseProgress::Holding,
-            ) => NextAction::Wait,
-        }
-    }
-
-    fn release(&mut self) {
-        self.held = BufferedBody::default();
+        let is_over = !self.owes_request() && self.response == ResponseProgress::Over;
+        if is_over { NextAction::Leave } else { NextAction::Wait }
     }
 
     /// Answers with all that is held. An end of stream without bytes is an empty last piece; bytes
     /// without an end of stream have no empty piece.
     fn return_held(
         &mut self,
-        half: ExchangeHalf,
+        half: Direction,
         end_of_stream: bool,
         answers: &mut Vec<EnvoyAnswer>,
     ) {
@@ -382,7 +356,7 @@ impl Conversation {
             (false, BodyMode::None) => Owed::HeadersOnly,
             (false, BodyMode::Streamed) => Owed::HeadersBeforeBody,
             (false, BodyMode::Buffered) => {
-                answers.push(EnvoyAnswer::Headers(ExchangeHalf::Request));
+                answers.push(EnvoyAnswer::Headers(Direction::Request));
                 self.request = RequestProgress::AwaitingBody;
                 return Ok(NextAction::Wait);
             }
@@ -391,8 +365,7 @@ impl Conversation {
                 return Ok(NextAction::Wait);
             }
         };
-        self.request = RequestProgress::Picking { owed };
-        Ok(NextAction::Pick)
+        Ok(self.pick_next(owed))
     }
 
     /// In full duplex the pick goes out at once, and the body passes as it comes.
@@ -404,8 +377,7 @@ impl Conversation {
         if !is_first || self.modes.request != BodyMode::FullDuplexStreamed {
             return self.on_request_headers(false, answers);
         }
-        self.request = RequestProgress::Picking { owed: Owed::HeadersBeforeBody };
-        Ok(NextAction::Pick)
+        Ok(self.pick_next(Owed::HeadersBeforeBody))
     }
 
     fn on_request_body(
@@ -422,20 +394,17 @@ impl Conversation {
                     return Ok(NextAction::Wait);
                 }
                 self.held.push(chunk);
-                self.request = RequestProgress::Picking { owed: Owed::HeadersAndBody };
-                Ok(NextAction::Pick)
+                Ok(self.pick_next(Owed::HeadersAndBody))
             }
             RequestProgress::AwaitingBody => {
                 self.held.push(chunk);
-                self.request =
-                    RequestProgress::Picking { owed: Owed::BufferedBody { end_of_stream } };
-                Ok(NextAction::Pick)
+                Ok(self.pick_next(Owed::BufferedBody { end_of_stream }))
             }
             RequestProgress::Passing => {
                 if is_full_duplex {
-                    return_body(ExchangeHalf::Request, [chunk], end_of_stream, answers);
+                    return_body(Direction::Request, [chunk], end_of_stream, answers);
                 } else {
-                    answers.push(EnvoyAnswer::BodyAsIs(ExchangeHalf::Request));
+                    answers.push(EnvoyAnswer::BodyAsIs(Direction::Request));
                 }
                 if end_of_stream {
                     return Ok(self.request_is_through(RequestProgress::Sent));
@@ -450,7 +419,7 @@ impl Conversation {
                     && (chunk.is_empty() || is_full_duplex) =>
             {
                 if !is_full_duplex {
-                    answers.push(EnvoyAnswer::BodyAsIs(ExchangeHalf::Request));
+                    answers.push(EnvoyAnswer::BodyAsIs(Direction::Request));
                 }
                 Ok(NextAction::Wait)
             }
@@ -481,16 +450,10 @@ impl Conversation {
         answers: &mut Vec<EnvoyAnswer>,
     ) -> Result<NextAction, OutOfOrder> {
         match self.request {
-            RequestProgress::Gathering => {
-                self.request = RequestProgress::Picking { owed: Owed::HeadersBodyAndTrailers };
-                Ok(NextAction::Pick)
-            }
-            RequestProgress::AwaitingBody => {
-                self.request = RequestProgress::Picking { owed: Owed::TrailersAlone };
-                Ok(NextAction::Pick)
-            }
+            RequestProgress::Gathering => Ok(self.pick_next(Owed::HeadersBodyAndTrailers)),
+            RequestProgress::AwaitingBody => Ok(self.pick_next(Owed::TrailersAlone)),
             RequestProgress::Passing | RequestProgress::AwaitingTrailers => {
-                answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Request));
+                answers.push(EnvoyAnswer::Trailers(Direction::Request));
                 Ok(self.request_is_through(RequestProgress::SentWithTrailers))
             }
             RequestProgress::Picking {
@@ -507,6 +470,11 @@ impl Conversation {
         }
     }
 
+    fn pick_next(&mut self, owed: Owed) -> NextAction {
+        self.request = RequestProgress::Picking { owed };
+        NextAction::Pick
+    }
+
     /// Continues after a [`NextAction::Pick`] that chose an endpoint: appends what was owed to `answers`.
     /// If not `observe`, the stream ends once the request is through, before its response.
     pub(super) fn picked(&mut self, observe: bool, answers: &mut Vec<EnvoyAnswer>) -> NextAction {
@@ -518,12 +486,12 @@ impl Conversation {
             Owed::Headers | Owed::HeadersOnly => answers.push(EnvoyAnswer::PickInHeaders),
             Owed::HeadersAndBody => {
                 answers.push(EnvoyAnswer::PickInHeaders);
-                self.return_held(ExchangeHalf::Request, true, answers);
+                self.return_held(Direction::Request, true, answers);
             }
             Owed::HeadersBodyAndTrailers => {
                 answers.push(EnvoyAnswer::PickInHeaders);
-                self.return_held(ExchangeHalf::Request, false, answers);
-                answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Request));
+                self.return_held(Direction::Request, false, answers);
+                answers.push(EnvoyAnswer::Trailers(Direction::Request));
                 return self.request_is_through(RequestProgress::SentWithTrailers);
             }
             Owed::HeadersBeforeBody => {
@@ -575,14 +543,14 @@ impl Conversation {
         let is_whole = early.end == Some(EarlyEnd::Body);
         if self.modes.request == BodyMode::FullDuplexStreamed && (is_whole || !self.held.is_empty())
         {
-            self.return_held(ExchangeHalf::Request, is_whole, answers);
+            self.return_held(Direction::Request, is_whole, answers);
         }
-        answers.extend((0..early.messages).map(|_| EnvoyAnswer::BodyAsIs(ExchangeHalf::Request)));
+        answers.extend((0..early.messages).map(|_| EnvoyAnswer::BodyAsIs(Direction::Request)));
         match early.end {
             None => NextAction::Wait,
             Some(EarlyEnd::Body) => self.request_is_through(RequestProgress::Sent),
             Some(EarlyEnd::Trailers) => {
-                answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Request));
+                answers.push(EnvoyAnswer::Trailers(Direction::Request));
                 self.request_is_through(RequestProgress::SentWithTrailers)
             }
         }
@@ -600,21 +568,11 @@ impl Conversation {
         if self.response != ResponseProgress::Awaited {
             return Err(self.out_of_order("response headers"));
         }
-        match self.request {
-            RequestProgress::Opening
-            | RequestProgress::Gathering
-            | RequestProgress::AwaitingBody
-            | RequestProgress::Picking { .. } => {
-                self.release();
-                self.request = RequestProgress::Dropped;
-            }
-            RequestProgress::Passing
-            | RequestProgress::AwaitingTrailers
-            | RequestProgress::Sent
-            | RequestProgress::SentWithTrailers
-            | RequestProgress::Dropped => {}
+        if self.request == RequestProgress::Opening || self.awaits_pick() {
+            self.held = BufferedBody::default();
+            self.request = RequestProgress::Dropped;
         }
-        answers.push(EnvoyAnswer::Headers(ExchangeHalf::Response));
+        answers.push(EnvoyAnswer::Headers(Direction::Response));
         if end_of_stream {
             self.response = ResponseProgress::Over;
             return Ok(self.leave_if_over());
@@ -635,7 +593,7 @@ impl Conversation {
                 let bytes = self.held.bytes() + chunk.len();
                 if end_of_stream || RESPONSE_HELD_BYTES_MAX < bytes {
                     self.held.push(chunk);
-                    self.return_held(ExchangeHalf::Response, end_of_stream, answers);
+                    self.return_held(Direction::Response, end_of_stream, answers);
                     self.response = ResponseProgress::Streaming;
                 } else {
                     self.held.keep(chunk);
@@ -644,10 +602,10 @@ impl Conversation {
             ResponseProgress::Streaming => match self.modes.response {
                 BodyMode::FullDuplexStreamed => {
                     self.held.push(chunk);
-                    self.return_held(ExchangeHalf::Response, end_of_stream, answers);
+                    self.return_held(Direction::Response, end_of_stream, answers);
                 }
                 BodyMode::None | BodyMode::Streamed | BodyMode::Buffered => {
-                    answers.push(EnvoyAnswer::BodyAsIs(ExchangeHalf::Response));
+                    answers.push(EnvoyAnswer::BodyAsIs(Direction::Response));
                 }
             },
             ResponseProgress::Awaited | ResponseProgress::Over => {
@@ -668,9 +626,9 @@ impl Conversation {
             return Err(self.out_of_order("response trailers"));
         }
         if !self.held.is_empty() {
-            self.return_held(ExchangeHalf::Response, false, answers);
+            self.return_held(Direction::Response, false, answers);
         }
-        answers.push(EnvoyAnswer::Trailers(ExchangeHalf::Response));
+        answers.push(EnvoyAnswer::Trailers(Direction::Response));
         self.response = ResponseProgress::Over;
         Ok(self.leave_if_over())
     }
@@ -685,7 +643,7 @@ impl Conversation {
     /// Lets a held response pass as it comes from here on, because the bound on held bytes is reached.
     pub(super) fn stop_holding(&mut self, answers: &mut Vec<EnvoyAnswer>) {
         if self.response == ResponseProgress::Holding {
-            self.return_held(ExchangeHalf::Response, false, answers);
+            self.return_held(Direction::Response, false, answers);
             self.response = ResponseProgress::Streaming;
         }
     }
@@ -693,14 +651,14 @@ impl Conversation {
 
 /// Answers with `body`, in pieces. What [`Conversation::return_held`] says of ends applies.
 fn return_body(
-    half: ExchangeHalf,
+    half: Direction,
     body: impl IntoIterator<Item = Bytes>,
     end_of_stream: bool,
     answers: &mut Vec<EnvoyAnswer>,
 ) {
     rechunk(body, |pieces, last| {
         let end_of_stream = end_of_stream && last;
-        if !pieces.is_empty() || end_of_stream || half == ExchangeHalf::Response {
+        if !pieces.is_empty() || end_of_stream || half == Direction::Response {
             answers.push(EnvoyAnswer::Body { half, pieces, end_of_stream });
         }
     });

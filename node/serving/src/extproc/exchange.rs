@@ -40,9 +40,9 @@ use waiting::OpenWait;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
     Open,
-    /// Nothing is sent before the pool has room: call [`Exchange::wait`].
+    /// Nothing is sent before the pool has room: call `Exchange::wait`.
     Waits,
-    /// Send the answers. The request runs, and may end for another one: call [`Exchange::allow_eviction`].
+    /// Send the answers. The request runs, and may end for another one: call `Exchange::allow_eviction`.
     Evictable,
     /// Send the answers, then end the stream with OK.
     Finished,
@@ -101,7 +101,7 @@ const HEADERS_FREE_BYTES: usize = 4 << 10;
 
 impl Exchange {
     /// Begins to serve a stream when its first message comes.
-    pub fn open(context: &ThreadContext, now: Instant) -> Self {
+    pub fn open(caller: CallingGateway, context: &ThreadContext, now: Instant) -> Self {
         Self {
             record: RequestRecord::new(now),
             conversation: None,
@@ -112,7 +112,7 @@ impl Exchange {
             held_bytes: 0,
             queued: None,
             tenant_charge: None,
-            caller: CallingGateway::default(),
+            caller,
             is_half_closed: false,
             trace: None,
         }
@@ -170,18 +170,18 @@ impl Exchange {
     }
 
     /// True while no endpoint can be picked, because the request is not whole.
-    pub fn awaits_pick(&self) -> bool {
+    pub(crate) fn awaits_pick(&self) -> bool {
         let awaits_pick = self.conversation.as_ref().is_none_or(Conversation::awaits_pick);
         awaits_pick && !self.waits() && !self.is_copy
     }
 
     /// True while a response passes.
-    pub fn is_responding(&self) -> bool {
+    pub(crate) fn is_responding(&self) -> bool {
         self.conversation.as_ref().is_some_and(Conversation::is_responding)
     }
 
     /// True when ending the stream with OK now would lose nothing that was sent here, and the gateway lets the rest pass.
-    pub fn may_leave(&self) -> bool {
+    pub(crate) fn may_leave(&self) -> bool {
         let holds_bytes = self.watch.as_ref().is_some_and(|watch| watch.holds_bytes());
         self.caller.lets_streams_end
             && !holds_bytes
@@ -189,7 +189,7 @@ impl Exchange {
     }
 
     /// True when a request's answer is owed: ending with OK would lose its body.
-    pub fn owes_request(&self) -> bool {
+    pub(crate) fn owes_request(&self) -> bool {
         self.conversation.as_ref().is_some_and(Conversation::owes_request)
     }
 
@@ -197,7 +197,7 @@ impl Exchange {
     ///
     /// Envoy does so when the client has gone. NGINX Gateway Fabric does so after each request, and never tells of the
     /// response.
-    pub fn on_half_close(&mut self, context: &ThreadContext) -> bool {
+    pub(crate) fn on_half_close(&mut self, context: &ThreadContext) -> bool {
         if self.caller.lets_streams_end {
             return false;
         }
@@ -209,7 +209,7 @@ impl Exchange {
     }
 
     /// The response, or its rest, will not pass here. That is no fault of the endpoint's, which has the prompt.
-    pub fn lose_sight(&mut self, context: &ThreadContext) {
+    pub(crate) fn lose_sight(&mut self, context: &ThreadContext) {
         if let Some(watch) = &mut self.watch {
             watch.lose_sight(&context.service);
         }
@@ -306,7 +306,7 @@ impl Exchange {
         if let Some(watch) = &mut self.watch {
             watch.drop_headers();
         }
-        if !self.conversation.as_ref().is_some_and(Conversation::owes_request) {
+        if !self.owes_request() {
             self.request = None;
         } else if let Some(request) = &mut self.request {
             request.detach_headers();
@@ -540,18 +540,13 @@ impl Exchange {
         let Some(list) = models.load() else {
             return Some(self.refuse(RequestRefusal::NoModels, context));
         };
-        if let Some(conversation) = &mut self.conversation {
-            conversation.finish();
-        }
-        self.request = None;
-        self.account(context);
-        context.outbox.clear();
+        self.finish(context);
         answers::write_json(&list, &mut context.outbox);
         Some(Flow::Finished)
     }
 
     /// Refuses a request that is not whole in time.
-    pub fn refuse_late(&mut self, context: &mut ThreadContext) -> Flow {
+    pub(crate) fn refuse_late(&mut self, context: &mut ThreadContext) -> Flow {
         context.service.streams.refused_by(Bound::Deadline);
         let within = context.service.behaviour.request_deadline;
         self.refuse(RequestRefusal::Late { within }, context)
@@ -591,11 +586,7 @@ impl Exchange {
         refusal: RequestRefusal,
         context: &mut ThreadContext,
     ) -> Flow {
-        if let Some(conversation) = &mut self.conversation {
-            conversation.finish();
-        }
-        self.account(context);
-        context.outbox.clear();
+        self.finish(context);
         answers::write_refusal(&refusal, format, &mut context.outbox);
         if let RequestRefusal::Wait(_) | RequestRefusal::OverLimit(_) = &refusal {
             // Others are what a pick came to, or came before one was due.
@@ -621,10 +612,14 @@ impl Exchange {
         }
     }
 
-    /// Records which gateway opened the stream.
-    #[must_use]
-    pub fn called_by(self, caller: CallingGateway) -> Self {
-        Self { caller, ..self }
+    /// Drops the request and all that is owed, because Envoy is answered directly.
+    fn finish(&mut self, context: &mut ThreadContext) {
+        if let Some(conversation) = &mut self.conversation {
+            conversation.finish();
+        }
+        self.request = None;
+        self.account(context);
+        context.outbox.clear();
     }
 
     /// Attaches log lines and the spans of plugins to this request until the guard is dropped.

@@ -153,12 +153,8 @@ impl RecentPicks {
                 scores.copy_best(kept, pick.started_at, ranking, recent);
                 if let Some(decision) = prefill {
                     recent.prefill = Some((decision.profile(), recent.considered.len()));
-                    PickScores { decision, ..scores }.copy_best(
-                        kept,
-                        pick.started_at,
-                        ranking,
-                        recent,
-                    );
+                    let scores = PickScores { decision, ..scores };
+                    scores.copy_best(kept, pick.started_at, ranking, recent);
                 }
             }
         }
@@ -210,7 +206,10 @@ impl PickScores<'_> {
         for &(position, scored) in &*ranking {
             let Some(considered) = self.considered(scored, now) else { continue };
             recent.considered.push(considered);
-            let scores = self.decision.scores().map(|row| short(row.scores.get(position).copied()));
+            let scores = self
+                .decision
+                .scores()
+                .map(|row| row.scores.get(position).copied().map_or(0.0, short));
             recent.scores.extend(scores);
         }
     }
@@ -222,11 +221,11 @@ impl PickScores<'_> {
         Some(Considered {
             address: member.endpoint.key.address.ip(),
             port: member.endpoint.key.address.port(),
-            total: short(Some(score)),
+            total: short(score),
             matched_blocks: self.prompt.map_or(0, |prompt| prompt.matched_blocks(candidate)),
             waiting_requests: load.and_then(|load| load.waiting_requests()),
             running_requests: load.and_then(|load| load.running_requests()),
-            kv_used_ratio: kv_used_ratio.map(|ratio| short(Some(ratio))),
+            kv_used_ratio: kv_used_ratio.map(short),
             in_flight_requests: member.endpoint.in_flight.requests(),
             cost: self.decision.goes_by_cost().then(|| self.cost(member, load, candidate, now)),
         })
@@ -243,8 +242,7 @@ impl PickScores<'_> {
         let work = PromptWork::of(self.prompt_tokens.saturating_sub(held), self.prompt_tokens);
         let cost = RequestCost::at(&member.endpoint, load, work, &self.speeds, now);
         let [wait_s, read_s, busy_s, delay_s, full_s] =
-            [cost.wait_s, cost.reads_s, cost.busy_s, cost.delay_s, cost.full_s]
-                .map(|seconds| short(Some(seconds)));
+            [cost.wait_s, cost.reads_s, cost.busy_s, cost.delay_s, cost.full_s].map(short);
         RequestCostReport { wait_s, read_s, busy_s, delay_s, full_s }
     }
 }
@@ -267,8 +265,8 @@ fn rank(decision: &Decision<'_>, kept: usize, ranking: &mut Vec<(usize, Scored)>
 
 /// A score as it is kept. Seven digits are enough to compare scores by eye.
 #[expect(clippy::cast_possible_truncation, reason = "further digits are not shown")]
-fn short(score: Option<f64>) -> f32 {
-    score.unwrap_or(0.0) as f32
+fn short(score: f64) -> f32 {
+    score as f32
 }
 
 #[cfg(test)]

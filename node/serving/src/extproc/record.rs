@@ -77,7 +77,7 @@ pub enum PickOutcome {
 }
 
 /// What is known of a response that is observed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ResponseRecord {
     /// Requests that this one stands for: more than one where only a share is observed, and none if it is watched
     /// only because its endpoint is in trouble.
@@ -113,18 +113,7 @@ impl RequestRecord {
             request_bytes: 0,
             pick: None,
             refusal: None,
-            response: ResponseRecord {
-                stands_for: 1,
-                failure: None,
-                streaming: false,
-                served_by: None,
-                is_rerouted: false,
-                bytes: 0,
-                chunks: 0,
-                first_byte_at: None,
-                ended_at: None,
-                usage: Usage::default(),
-            },
+            response: ResponseRecord { stands_for: 1, ..ResponseRecord::default() },
         }
     }
 

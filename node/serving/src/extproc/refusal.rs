@@ -59,23 +59,19 @@ pub enum RequestRefusal {
 impl RequestRefusal {
     /// The HTTP status that the client sees.
     pub fn status(&self) -> u16 {
-        match self {
-            Self::BadBody(_) | Self::NoParser { .. } => 400,
-            Self::NotCached => 412,
-            Self::BodyTooLarge { .. } => 413,
-            Self::Shed | Self::OverLimit(_) => 429,
-            Self::NoCandidates
-            | Self::FilteredOut
-            | Self::BodiesTooLarge { .. }
-            | Self::TooManyStreams { .. }
-            | Self::NoModels => 503,
-            Self::Late { .. } => 504,
-            Self::Wait(refusal) => refusal.status(),
+        match self.failure() {
+            Failure::BadRequest => 400,
+            Failure::PreconditionFailed => 412,
+            Failure::PayloadTooLarge => 413,
+            Failure::ResourceExhausted => 429,
+            Failure::Internal | Failure::ModelServerError => 500,
+            Failure::ServiceUnavailable => 503,
+            Failure::DeadlineExceeded => 504,
         }
     }
 
     /// The failure as which it is counted.
-    pub fn failure(&self) -> Failure {
+    pub(super) fn failure(&self) -> Failure {
         match self {
             Self::BadBody(_) | Self::NoParser { .. } => Failure::BadRequest,
             Self::NotCached => Failure::PreconditionFailed,
@@ -92,7 +88,7 @@ impl RequestRefusal {
     }
 
     /// The headers that say when to try again, where that may help, and what is left of a tenant's limits.
-    pub fn advice(&self) -> Vec<(String, String)> {
+    pub(super) fn advice(&self) -> Vec<(String, String)> {
         let retry_after = |seconds: u64| ("retry-after".to_owned(), seconds.to_string());
         if let Self::OverLimit(refusal) = self {
             return refusal
@@ -105,7 +101,7 @@ impl RequestRefusal {
     }
 
     /// The value of the response header that tells gateways why the request was dropped.
-    pub fn dropped_reason(&self) -> Option<&'static str> {
+    pub(super) fn dropped_reason(&self) -> Option<&'static str> {
         match self {
             Self::NoCandidates | Self::FilteredOut => Some("rejected-no-endpoints"),
             Self::OverLimit(_) => Some("rejected-tenant-limit"),
@@ -164,16 +160,8 @@ impl From<QueueRefusal> for WaitRefusal {
 }
 
 impl WaitRefusal {
-    /// The HTTP status that the client sees.
-    pub(super) fn status(self) -> u16 {
-        match self {
-            Self::QueueFull | Self::TooLong | Self::Evicted => 429,
-            Self::QueueFullWithoutEndpoints | Self::NoEndpointInTime | Self::Stopping => 503,
-        }
-    }
-
     /// The failure as which it is counted.
-    pub(super) fn failure(self) -> Failure {
+    fn failure(self) -> Failure {
         match self {
             Self::QueueFull | Self::TooLong | Self::Evicted => Failure::ResourceExhausted,
             Self::QueueFullWithoutEndpoints | Self::NoEndpointInTime | Self::Stopping => {
@@ -183,7 +171,7 @@ impl WaitRefusal {
     }
 
     /// The value of the response header that tells gateways why the request was dropped.
-    pub(super) fn dropped_reason(self) -> &'static str {
+    fn dropped_reason(self) -> &'static str {
         match self {
             Self::QueueFull => "rejected-saturated",
             Self::QueueFullWithoutEndpoints | Self::NoEndpointInTime => "rejected-no-endpoints",

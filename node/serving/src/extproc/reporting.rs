@@ -22,7 +22,7 @@ use super::{
     service::Service,
 };
 use crate::{
-    metrics::{Finished, GatewayFault, PluginTimings, Recorder, SeriesCounter, countable},
+    metrics::{Finished, GatewayFault, Recorder, SeriesCounter, SharedHistogram, countable},
     published::PublishedView,
 };
 
@@ -39,7 +39,7 @@ pub(super) struct Reporter {
     service: Arc<Service>,
     recent_picks: RecentPicksScratch,
     /// By profile.
-    plugins: Vec<Vec<PluginTimings>>,
+    plugins: Vec<Vec<SharedHistogram>>,
     recorders: HashMap<String, Arc<Recorder>>,
     attempts: HashMap<String, SeriesCounter>,
     /// Where models were rewritten to, and which stages got endpoints of their own.
@@ -85,7 +85,7 @@ impl Reporter {
             self.service.picks.took(pick.took);
             for (plugins, durations) in self.plugins.iter().zip(scheduling.durations()) {
                 for (timings, &duration) in plugins.iter().zip(durations) {
-                    timings.took(duration);
+                    timings.observe(duration.as_secs_f64(), 1);
                 }
             }
         }
@@ -162,12 +162,9 @@ impl Reporter {
     pub(super) fn recorder(&mut self, record: &RequestRecord) -> Arc<Recorder> {
         let [model, target, fairness] =
             [&record.model, record.target_model(), record.fairness_id()].map(countable);
-        self.key.clear();
-        for part in [model, "\0", target, "\0", fairness] {
-            self.key.push_str(part);
-        }
+        write_key(&mut self.key, &[model, target, fairness]);
         if record.priority != 0 {
-            write!(self.key, "\0{}", record.priority).expect("writing to a string cannot fail");
+            write!(self.key, "{}", record.priority).expect("writing to a string cannot fail");
         }
         if let Some(recorder) = self.recorders.get(&self.key) {
             return Arc::clone(recorder);
@@ -182,36 +179,38 @@ impl Reporter {
 
     fn count_attempt(&mut self, target: &str, endpoint: Option<&PoolEndpoint>) {
         let target = countable(target);
-        self.key.clear();
         let address = endpoint.map_or("", |endpoint| &endpoint.address_text);
-        for part in [target, "\0", address] {
-            self.key.push_str(part);
-        }
+        write_key(&mut self.key, &[target, address]);
         count(&mut self.attempts, &self.key, || self.service.picks.attempts(target, endpoint));
     }
 
     fn count_rewrite(&mut self, record: &RequestRecord) {
         let Some(by) = &record.rewritten_by else { return };
         let [model, target] = [&record.model, record.target_model()].map(countable);
-        self.key.clear();
-        for part in [by, "\0", model, "\0", target] {
-            self.key.push_str(part);
-        }
+        write_key(&mut self.key, &[by, model, target]);
         let picks = &self.service.picks;
         count(&mut self.decisions, &self.key, || picks.rewrites(by, model, target));
     }
 
     fn count_stages(&mut self, record: &RequestRecord, split: &SplitStages<'_>) {
         let model = countable(record.target_model());
-        self.key.clear();
-        for (is_split, part) in [(split.encode, "\0encode"), (split.prefill, "\0prefill")] {
-            self.key.push_str(if is_split { part } else { "\0" });
-        }
-        // Without it, a model could be named as a stage is.
-        self.key.push('\0');
-        self.key.push_str(model);
+        let stage = |is_split, name| if is_split { name } else { "" };
+        // A rewrite's key begins with its name, and this one with none.
+        write_key(
+            &mut self.key,
+            &["", stage(split.encode, "encode"), stage(split.prefill, "prefill"), model],
+        );
         let picks = &self.service.picks;
         count(&mut self.decisions, &self.key, || picks.stages(split, model));
+    }
+}
+
+/// Replaces `key` by `parts`, each ended by a byte that no label has.
+fn write_key(key: &mut String, parts: &[&str]) {
+    key.clear();
+    for part in parts {
+        key.push_str(part);
+        key.push('\0');
     }
 }
 

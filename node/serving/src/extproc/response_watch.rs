@@ -42,7 +42,7 @@ pub(super) struct ResponseWatch {
     running: Option<RunningRequest>,
     /// Its registration if the request may end for others.
     pub(super) evictable: Option<EvictableRequest>,
-    prefill: Option<RunningPrefill>,
+    prefill: Option<RunningRequest>,
     prompt: Option<PromptWatch>,
     /// What becomes of the request; `None` if it was not seen here, or has no body.
     pub(super) outcome: Option<OutcomeWatch>,
@@ -66,44 +66,26 @@ pub(super) struct ResponseWatch {
 #[derive(Debug)]
 struct RunningRequest {
     endpoint: Arc<PoolEndpoint>,
-    recorder: Arc<Recorder>,
+    /// `None` if the endpoint only reads the prompt, for another one that answers.
+    recorder: Option<Arc<Recorder>>,
     stands_for: u32,
     tokens: u32,
     /// Whether the first piece of the answer has come.
     is_answered: bool,
 }
 
-/// Counts a prompt as read by an endpoint, for another one that answers, until it is dropped.
-#[derive(Debug)]
-struct RunningPrefill {
-    endpoint: Arc<PoolEndpoint>,
-    stands_for: u32,
-    tokens: u32,
-}
-
-impl RunningPrefill {
-    fn new(endpoint: Arc<PoolEndpoint>, stands_for: u32, tokens: u32) -> Self {
-        endpoint.in_flight.started(stands_for, tokens);
-        Self { endpoint, stands_for, tokens }
-    }
-}
-
-impl Drop for RunningPrefill {
-    fn drop(&mut self) {
-        self.endpoint.in_flight.answered(self.stands_for, self.tokens);
-        self.endpoint.in_flight.finished(self.stands_for, self.tokens);
-    }
-}
-
 impl RunningRequest {
     fn new(
-        endpoint: Arc<PoolEndpoint>,
-        recorder: Arc<Recorder>,
+        endpoint: &Arc<PoolEndpoint>,
+        recorder: Option<&Arc<Recorder>>,
         stands_for: u32,
         tokens: u32,
     ) -> Self {
         endpoint.in_flight.started(stands_for, tokens);
-        recorder.started(stands_for);
+        if let Some(recorder) = recorder {
+            recorder.started(stands_for);
+        }
+        let (endpoint, recorder) = (Arc::clone(endpoint), recorder.cloned());
         Self { endpoint, recorder, stands_for, tokens, is_answered: false }
     }
 
@@ -119,7 +101,9 @@ impl Drop for RunningRequest {
     fn drop(&mut self) {
         self.answer();
         self.endpoint.in_flight.finished(self.stands_for, self.tokens);
-        self.recorder.stopped(self.stands_for);
+        if let Some(recorder) = &self.recorder {
+            recorder.stopped(self.stands_for);
+        }
     }
 }
 
@@ -132,15 +116,12 @@ impl ResponseWatch {
         recorder: Arc<Recorder>,
         context: &mut ThreadContext,
     ) -> Self {
-        let (endpoint, stands_for) = (Arc::clone(&picked.endpoint), record.response.stands_for);
-        let (tokens, prefill) = match &picked.prefill {
-            None => (picked.tokens, None),
-            Some(prefill) => {
-                let prefill = RunningPrefill::new(Arc::clone(prefill), stands_for, picked.tokens);
-                (TOKENS_MIN, Some(prefill))
-            }
-        };
-        let running = RunningRequest::new(endpoint, Arc::clone(&recorder), stands_for, tokens);
+        let stands_for = record.response.stands_for;
+        let prefill = picked.prefill.as_ref();
+        let prefill =
+            prefill.map(|reader| RunningRequest::new(reader, None, stands_for, picked.tokens));
+        let tokens = if prefill.is_some() { TOKENS_MIN } else { picked.tokens };
+        let running = RunningRequest::new(&picked.endpoint, Some(&recorder), stands_for, tokens);
         let sent_at = record.pick.as_ref().map_or(record.started_at, |pick| pick.started_at);
         let api = request.scanned().map_or(Api::default(), |read| read.api);
         // A stream of OpenAI's responses begins before its prompt is read.
@@ -241,13 +222,16 @@ impl ResponseWatch {
         record.response.is_rerouted = true;
         let view = context.service.view.load();
         let member = view.members.iter().find(|member| member.endpoint.address_text == *served);
-        if let Some(member) = member {
-            let endpoint = Arc::clone(&member.endpoint);
-            let (recorder, stands_for) = (Arc::clone(&self.recorder), running.stands_for);
+        if let Some(endpoint) = member.map(|member| &member.endpoint) {
             if let Some(prompt) = &mut self.prompt {
-                prompt.move_to(&endpoint);
+                prompt.move_to(endpoint);
             }
-            *running = RunningRequest::new(endpoint, recorder, stands_for, running.tokens);
+            *running = RunningRequest::new(
+                endpoint,
+                Some(&self.recorder),
+                running.stands_for,
+                running.tokens,
+            );
         }
     }
 
@@ -353,11 +337,8 @@ impl ResponseWatch {
         if let Some(prompt) = &mut self.prompt {
             prompt.lose_sight();
         }
-        if let Some(running) = self.running.take() {
+        for running in [self.running.take(), self.prefill.take()].into_iter().flatten() {
             running.endpoint.in_flight.sent(running.tokens);
-        }
-        if let Some(reading) = self.prefill.take() {
-            reading.endpoint.in_flight.sent(reading.tokens);
         }
     }
 }

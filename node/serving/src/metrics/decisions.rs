@@ -11,15 +11,14 @@ use std::{
 
 use prometheus_client::{
     collector::Collector,
-    encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric as _},
+    encoding::{DescriptorEncoder, EncodeLabelSet},
     metrics::{MetricType, counter::ConstCounter},
 };
 
 use super::{
+    MetricName,
     catalogue::{Catalogue, SeriesCounter},
-    current_help, current_name,
     labels::OTHER,
-    legacy_help,
 };
 
 /// The labels of one kind of decision.
@@ -199,29 +198,17 @@ impl<L: DecisionLabels> Collector for Decisions<L> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         self.collect_series();
         let sums = self.0.catalogue.sums();
-        if sums.is_empty() {
-            return Ok(());
-        }
-        let counts = || sums.iter().map(|(labels, sum)| (labels, sum.load(Ordering::Relaxed)));
-        let new = (current_name(L::NAME), current_help(L::HELP));
-        encode(&mut encoder, new, counts().map(|(labels, count)| (labels.clone(), count)))?;
-        let successor = format!("{}_total", L::NAME);
-        let older = (format!("{}{}", L::OLDER, L::NAME), legacy_help(&successor, L::HELP));
-        encode(&mut encoder, older, counts().map(|(labels, count)| (labels.older(), count)))
+        let count = |sum: &AtomicU64| ConstCounter::new(sum.load(Ordering::Relaxed));
+        let rows = sums.iter().map(|(labels, sum)| (labels.clone(), count(sum)));
+        MetricName::current(L::NAME, L::HELP).encode(&mut encoder, MetricType::Counter, rows)?;
+        let (older, successor) = (format!("{}{}", L::OLDER, L::NAME), format!("{}_total", L::NAME));
+        let rows = sums.iter().map(|(labels, sum)| (labels.older(), count(sum)));
+        MetricName::legacy(&older, &successor, L::HELP).encode(
+            &mut encoder,
+            MetricType::Counter,
+            rows,
+        )
     }
-}
-
-fn encode<K: EncodeLabelSet>(
-    encoder: &mut DescriptorEncoder<'_>,
-    (name, help): (String, String),
-    counts: impl Iterator<Item = (K, u64)>,
-) -> Result<(), Error> {
-    let help = format!("{help}.");
-    let mut family = encoder.encode_descriptor(&name, &help, None, MetricType::Counter)?;
-    for (labels, count) in counts {
-        ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -13,12 +13,12 @@ use std::{
 
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
-    metrics::{MetricType, TypedMetric},
+    metrics::{MetricType, TypedMetric, family::MetricConstructor},
 };
 
 /// Counts of values by size. Clones share them.
 #[derive(Clone, Debug)]
-pub(super) struct SharedHistogram {
+pub(crate) struct SharedHistogram {
     /// The largest value of each bucket but the last, in order.
     tops: &'static [f64],
     /// One more than `tops`.
@@ -34,7 +34,7 @@ impl SharedHistogram {
     }
 
     /// Counts `value` as often as `times` says.
-    pub(super) fn observe(&self, value: f64, times: u32) {
+    pub(crate) fn observe(&self, value: f64, times: u32) {
         let bucket = self.tops.partition_point(|top| *top < value);
         if let Some(bucket) = self.buckets.get(bucket) {
             bucket.fetch_add(u64::from(times), Ordering::Relaxed);
@@ -65,16 +65,18 @@ impl SharedHistogram {
     }
 
     fn add_to_sum(&self, more: f64) {
-        let mut before = self.sum.load(Ordering::Relaxed);
-        loop {
-            let after = (f64::from_bits(before) + more).to_bits();
-            let swapped =
-                self.sum.compare_exchange_weak(before, after, Ordering::Relaxed, Ordering::Relaxed);
-            match swapped {
-                Ok(_) => return,
-                Err(found) => before = found,
-            }
-        }
+        let add = |sum| Some((f64::from_bits(sum) + more).to_bits());
+        let _always_added = self.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+    }
+}
+
+/// Makes the histograms of a set of series, all with these buckets.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Buckets(pub(super) &'static [f64]);
+
+impl MetricConstructor<SharedHistogram> for Buckets {
+    fn new_metric(&self) -> SharedHistogram {
+        SharedHistogram::new(self.0)
     }
 }
 

@@ -322,7 +322,16 @@ mod tests {
         let recorder = requests.recorder(model, target, fairness_id, 0);
         recorder.picked(1);
         recorder.chunk_came_after(Duration::from_secs(1), 1);
-        for failure in Failure::ALL {
+        for failure in [
+            Failure::BadRequest,
+            Failure::PreconditionFailed,
+            Failure::PayloadTooLarge,
+            Failure::ResourceExhausted,
+            Failure::Internal,
+            Failure::ServiceUnavailable,
+            Failure::DeadlineExceeded,
+            Failure::ModelServerError,
+        ] {
             recorder.failed(failure, 1);
         }
         for streaming in [true, false] {

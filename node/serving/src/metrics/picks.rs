@@ -12,9 +12,9 @@ use prometheus_client::{
 use super::{
     buckets,
     catalogue::SeriesCounter,
-    current,
+    current, current_and_legacy,
     decisions::{AttemptLabels, Decisions, RewriteLabels, StageLabels},
-    histogram::SharedHistogram,
+    histogram::{Buckets, SharedHistogram},
     legacy,
     totals::PickTotals,
 };
@@ -31,7 +31,7 @@ struct PluginLabels {
 pub struct PickMetrics {
     duration: SharedHistogram,
     request_processing: SharedHistogram,
-    plugins: Family<PluginLabels, SharedHistogram, buckets::New>,
+    plugins: Family<PluginLabels, SharedHistogram, Buckets>,
     attempts: Decisions<AttemptLabels>,
     hit_ratio: SharedHistogram,
     hit_bytes: SharedHistogram,
@@ -44,12 +44,12 @@ pub struct PickMetrics {
 impl PickMetrics {
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = Self {
-            duration: buckets::pick(),
-            request_processing: buckets::request_processing(),
-            plugins: Family::new_with_constructor(buckets::pick),
+            duration: SharedHistogram::new(buckets::PICK_SECONDS),
+            request_processing: SharedHistogram::new(buckets::REQUEST_PROCESSING_SECONDS),
+            plugins: Family::new_with_constructor(Buckets(buckets::PICK_SECONDS)),
             attempts: Decisions::default(),
-            hit_ratio: buckets::ratio(),
-            hit_bytes: buckets::hit_bytes(),
+            hit_ratio: SharedHistogram::new(buckets::RATIO),
+            hit_bytes: SharedHistogram::new(buckets::HIT_BYTES),
             index_size: Gauge::default(),
             moved: Counter::default(),
             rewrites: Decisions::default(),
@@ -61,18 +61,12 @@ impl PickMetrics {
 
     fn register_scheduling(&self, registry: &mut Registry) {
         let help = "Time a pick took, in seconds.";
-        let name = "scheduler_e2e_duration_seconds";
-        current(registry, name, help, self.duration.clone());
-        let old = format!("inference_extension_{name}");
-        legacy(registry, &old, name, help, self.duration.clone());
+        current_and_legacy(registry, "scheduler_e2e_duration_seconds", help, &self.duration);
         let help = "Time from a request's first message to its pick, in seconds.";
         let name = "request_processing_duration_seconds";
         current(registry, name, help, self.request_processing.clone());
         let help = "Time each plugin took, in seconds.";
-        let name = "plugin_duration_seconds";
-        current(registry, name, help, self.plugins.clone());
-        let old = format!("inference_extension_{name}");
-        legacy(registry, &old, name, help, self.plugins.clone());
+        current_and_legacy(registry, "plugin_duration_seconds", help, &self.plugins);
         registry.register_collector(Box::new(self.attempts.clone()));
         registry.register_collector(Box::new(self.rewrites.clone()));
         registry.register_collector(Box::new(self.stages.clone()));
@@ -96,7 +90,7 @@ impl PickMetrics {
     }
 
     /// Counts a request that is sent on, `duration` after its first message.
-    pub fn processed(&self, duration: Duration) {
+    pub(crate) fn processed(&self, duration: Duration) {
         self.request_processing.observe(duration.as_secs_f64(), 1);
     }
 
@@ -124,7 +118,7 @@ impl PickMetrics {
     }
 
     /// Counts a request that the gateway sent to another endpoint than the one picked.
-    pub fn moved(&self) {
+    pub(crate) fn moved(&self) {
         self.moved.inc();
     }
 
@@ -149,7 +143,7 @@ impl PickMetrics {
     }
 
     /// A counter for one thread, of requests for `model` whose stages were served as `split` says.
-    pub fn stages(&self, split: &SplitStages<'_>, model: &str) -> SeriesCounter {
+    pub(crate) fn stages(&self, split: &SplitStages<'_>, model: &str) -> SeriesCounter {
         let SplitStages { plugin_type, name, .. } = *split;
         let [plugin_name, model_name] = [name, model].map(str::to_owned);
         let decision_type = decision_type(split);
@@ -163,14 +157,14 @@ impl PickMetrics {
         self.stages.collect_series();
     }
 
-    /// Handles for the time that one plugin takes at one extension point.
-    pub fn plugin(&self, extension_point: &str, kind: &str, name: &str) -> PluginTimings {
+    /// The seconds that one plugin takes at one extension point.
+    pub(crate) fn plugin(&self, extension_point: &str, kind: &str, name: &str) -> SharedHistogram {
         let labels = PluginLabels {
             extension_point: extension_point.to_owned(),
             plugin_type: kind.to_owned(),
             plugin_name: name.to_owned(),
         };
-        PluginTimings(self.plugins.get_or_create_owned(&labels))
+        self.plugins.get_or_create_owned(&labels)
     }
 }
 
@@ -195,14 +189,4 @@ fn labelled(
     let of_plugin = registry.sub_registry_with_labels(labels.iter().cloned());
     current(of_plugin, name, help, metric.clone());
     legacy(registry, &format!("inference_extension_{name}"), name, help, metric.clone());
-}
-
-/// Observes the time that one plugin takes.
-#[derive(Clone, Debug)]
-pub struct PluginTimings(SharedHistogram);
-
-impl PluginTimings {
-    pub fn took(&self, duration: Duration) {
-        self.0.observe(duration.as_secs_f64(), 1);
-    }
 }

@@ -8,7 +8,10 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::{WaitingCounts, buckets, current, histogram::SharedHistogram, legacy};
+use super::{
+    WaitingCounts, buckets, current, current_and_legacy,
+    histogram::{Buckets, SharedHistogram},
+};
 
 /// How a request's wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,18 +40,13 @@ struct WaitLabels {
     inference_pool: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct EvictionLabels {
-    priority: i32,
-}
-
 /// Clones share the metrics.
 #[derive(Clone, Debug)]
 pub struct QueueMetrics {
     pool: String,
     ends: Family<WaitLabels, Counter>,
-    durations: Family<WaitLabels, SharedHistogram, buckets::New>,
-    evictions: Family<EvictionLabels, Counter>,
+    durations: Family<WaitLabels, SharedHistogram, Buckets>,
+    evictions: Family<[(&'static str, i32); 1], Counter>,
     waiting: WaitingCounts,
 }
 
@@ -62,7 +60,7 @@ const PRIORITIES_MAX: usize = 64;
 impl QueueMetrics {
     /// For the pool of this name.
     pub fn register(pool: String, registry: &mut Registry) -> Self {
-        let durations = Family::new_with_constructor(buckets::queue as buckets::New);
+        let durations = Family::new_with_constructor(Buckets(buckets::QUEUE_SECONDS));
         let (ends, evictions) = (Family::default(), Family::default());
         let waiting = WaitingCounts::default();
         let metrics = Self { pool, ends, durations, evictions, waiting };
@@ -71,9 +69,7 @@ impl QueueMetrics {
         current(registry, "flow_control_requests", help, metrics.ends.clone());
         let help = "Time that requests waited in the queue, in seconds.";
         let name = "flow_control_request_queue_duration_seconds";
-        current(registry, name, help, metrics.durations.clone());
-        let older = format!("inference_extension_{name}");
-        legacy(registry, &older, name, help, metrics.durations.clone());
+        current_and_legacy(registry, name, help, &metrics.durations);
         let help = "Running requests that were ended to make room for others";
         registry.register("convoy_requests_evicted", help, metrics.evictions.clone());
         metrics
@@ -96,7 +92,7 @@ impl QueueMetrics {
 
     /// Counts a running request of `priority` that ends for another one.
     pub fn evicted(&self, priority: i32) {
-        self.evictions.get_or_create(&EvictionLabels { priority }).inc();
+        self.evictions.get_or_create(&[("priority", priority)]).inc();
     }
 
     fn labels(&self, priority: i32, end: WaitEnd) -> WaitLabels {

@@ -12,8 +12,8 @@ use super::{buckets, catalogue::Series, histogram::SharedHistogram};
 pub struct Recorder {
     pub(super) total: AtomicU64,
     pub(super) running: AtomicI64,
-    /// In the order of [`Failure::ALL`].
-    pub(super) failures: [AtomicU64; Failure::ALL.len()],
+    /// By [`Failure`].
+    failures: [AtomicU64; ERROR_CODES.len()],
     pub(super) ttft_streaming: SharedHistogram,
     pub(super) ttft_whole: SharedHistogram,
     pub(super) duration: SharedHistogram,
@@ -41,32 +41,17 @@ pub enum Failure {
     ModelServerError,
 }
 
-impl Failure {
-    pub(super) const ALL: [Self; 8] = [
-        Self::BadRequest,
-        Self::PreconditionFailed,
-        Self::PayloadTooLarge,
-        Self::ResourceExhausted,
-        Self::Internal,
-        Self::ServiceUnavailable,
-        Self::DeadlineExceeded,
-        Self::ModelServerError,
-    ];
-
-    /// The value of the label `error_code`.
-    pub(super) fn code(self) -> &'static str {
-        match self {
-            Self::BadRequest => "BadRequest",
-            Self::PreconditionFailed => "PreconditionFailed",
-            Self::PayloadTooLarge => "PayloadTooLarge",
-            Self::ResourceExhausted => "ResourceExhausted",
-            Self::Internal => "Internal",
-            Self::ServiceUnavailable => "ServiceUnavailable",
-            Self::DeadlineExceeded => "DeadlineExceeded",
-            Self::ModelServerError => "ModelServerError",
-        }
-    }
-}
+/// The label `error_code` of each [`Failure`], in its order.
+const ERROR_CODES: [&str; Failure::ModelServerError as usize + 1] = [
+    "BadRequest",
+    "PreconditionFailed",
+    "PayloadTooLarge",
+    "ResourceExhausted",
+    "Internal",
+    "ServiceUnavailable",
+    "DeadlineExceeded",
+    "ModelServerError",
+];
 
 /// A response that ended. Durations count from the request's headers.
 #[derive(Clone, Copy, Debug)]
@@ -102,14 +87,13 @@ impl Recorder {
 
     /// Counts a failure of so many requests: more than one where only a share of responses is observed.
     pub fn failed(&self, failure: Failure, requests: u32) {
-        let mut counts = Failure::ALL.iter().zip(&self.failures);
-        if let Some((_, count)) = counts.find(|(of, _)| **of == failure) {
+        if let Some(count) = self.failures.get(failure as usize) {
             count.fetch_add(requests.into(), Ordering::Relaxed);
         }
     }
 
     /// Counts the time between two chunks of a streamed response.
-    pub fn chunk_came_after(&self, since_last_chunk: Duration, stands_for: u32) {
+    pub(crate) fn chunk_came_after(&self, since_last_chunk: Duration, stands_for: u32) {
         self.itl.observe(since_last_chunk.as_secs_f64(), stands_for);
     }
 
@@ -139,6 +123,12 @@ impl Recorder {
         }
     }
 
+    /// The failures that have happened, with their counts.
+    pub(super) fn failed_by_code(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = self.failures.iter().map(|count| count.load(Ordering::Relaxed));
+        ERROR_CODES.into_iter().zip(counts).filter(|(_, count)| 0 < *count)
+    }
+
     fn histograms(&self) -> [&SharedHistogram; 11] {
         [
             &self.ttft_streaming,
@@ -161,18 +151,18 @@ impl Series for Recorder {
         Self {
             total: AtomicU64::new(0),
             running: AtomicI64::new(0),
-            failures: Failure::ALL.map(|_| AtomicU64::new(0)),
-            ttft_streaming: buckets::ttft(),
-            ttft_whole: buckets::ttft(),
-            duration: buckets::duration(),
-            request_bytes: buckets::request_bytes(),
-            response_bytes: buckets::response_bytes(),
-            input_tokens: buckets::input_tokens(),
-            output_tokens: buckets::output_tokens(),
-            cached_tokens: buckets::input_tokens(),
-            ntpot: buckets::ntpot(),
-            tpot: buckets::tpot(),
-            itl: buckets::itl(),
+            failures: ERROR_CODES.map(|_| AtomicU64::new(0)),
+            ttft_streaming: SharedHistogram::new(buckets::TTFT_SECONDS),
+            ttft_whole: SharedHistogram::new(buckets::TTFT_SECONDS),
+            duration: SharedHistogram::new(buckets::DURATION_SECONDS),
+            request_bytes: SharedHistogram::new(buckets::REQUEST_BYTES),
+            response_bytes: SharedHistogram::new(buckets::RESPONSE_BYTES),
+            input_tokens: SharedHistogram::new(buckets::INPUT_TOKENS),
+            output_tokens: SharedHistogram::new(buckets::OUTPUT_TOKENS),
+            cached_tokens: SharedHistogram::new(buckets::INPUT_TOKENS),
+            ntpot: SharedHistogram::new(buckets::NTPOT_SECONDS),
+            tpot: SharedHistogram::new(buckets::TPOT_SECONDS),
+            itl: SharedHistogram::new(buckets::ITL_SECONDS),
         }
     }
 

@@ -9,17 +9,16 @@ use std::{
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},
-    metrics::{MetricType, TypedMetric as _, counter::ConstCounter, gauge::ConstGauge},
+    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
     registry::Registry,
 };
 
 use super::{
+    MetricName,
     catalogue::{Catalogue, Series as _},
-    current_help, current_name,
     histogram::SharedHistogram,
     labels::{RequestLabels, ShownLabels},
-    legacy_help,
-    recorder::{Failure, Recorder},
+    recorder::Recorder,
 };
 
 /// A histogram's names, and the field of [`Recorder`] that has it.
@@ -175,6 +174,7 @@ impl Collector for RequestMetrics {
 /// The sum of all requests with one label set.
 type LabelledSum = (RequestLabels, Recorder);
 
+/// Writes the metrics of requests.
 struct RequestPage<'e> {
     encoder: DescriptorEncoder<'e>,
 }
@@ -189,16 +189,12 @@ impl RequestPage<'_> {
 
     /// Encodes counts by `sums`, and all else by `details`, which are the same requests in fewer groups.
     fn current(&mut self, sums: &[LabelledSum], details: &[LabelledSum]) -> Result<(), Error> {
-        self.counts(&MetricName::current("request", TOTAL), sums, Recorder::total)?;
-        let errors = details.iter().flat_map(|(labels, sum)| {
-            sum.failed_by_code().map(move |(code, count)| ((labels, code).into(), count))
-        });
-        self.counters::<ErrorLabels>(&MetricName::current("request_error", ERRORS), errors)?;
-        let running = sums.iter().map(|(labels, sum)| (labels.clone(), sum.running()));
-        self.gauges(&MetricName::current("request_running", RUNNING), running)?;
+        self.totals(&MetricName::current("request", TOTAL), sums)?;
+        self.errors(&MetricName::current("request_error", ERRORS), details)?;
+        self.running(&MetricName::current("request_running", RUNNING), sums)?;
         let ttft = details.iter().flat_map(|(labels, sum)| {
             let both = [("true", &sum.ttft_streaming), ("false", &sum.ttft_whole)];
-            both.map(|(streaming, ttft)| (StreamingLabels::from((labels, streaming)), ttft))
+            both.map(|(streaming, ttft)| ((labels.clone(), [("streaming", streaming)]), ttft))
         });
         self.histograms(&MetricName::current("request_ttft_seconds", TTFT), ttft)?;
         for Distribution { current, help, of, .. } in &DISTRIBUTIONS {
@@ -217,25 +213,13 @@ impl RequestPage<'_> {
     ) -> Result<(), Error> {
         let named =
             |name, successor, help| MetricName::legacy(&format!("{older}{name}"), successor, help);
-        let by_priority = grouped(sums, |labels| LegacyTotalLabels {
-            model_name: labels.model_name.clone(),
-            target_model_name: labels.target_model_name.clone(),
-            priority: labels.priority.clone(),
-        });
-        self.counts(&named("request", "request_total", TOTAL), &by_priority, Recorder::total)?;
-        let sums_by_model =
-            grouped(sums, |labels| ModelLabels { model_name: labels.model_name.clone() });
-        let running = sums_by_model.iter().map(|(labels, sum)| (labels.clone(), sum.running()));
-        self.gauges(&named("running_requests", "request_running", RUNNING), running)?;
+        let by_priority =
+            grouped(sums, |labels| (labels.legacy(), [("priority", labels.priority.clone())]));
+        self.totals(&named("request", "request_total", TOTAL), &by_priority)?;
+        let by_model = grouped(sums, |labels| [("model_name", labels.model_name.clone())]);
+        self.running(&named("running_requests", "request_running", RUNNING), &by_model)?;
         let details = grouped(details, RequestLabels::legacy);
-        let errors = details.iter().flat_map(|(labels, sum)| {
-            sum.failed_by_code().map(|(error_code, count)| {
-                let labels = labels.clone();
-                let (model_name, target_model_name) = (labels.model_name, labels.target_model_name);
-                (LegacyErrorLabels { model_name, target_model_name, error_code }, count)
-            })
-        });
-        self.counters(&named("request_error", "request_error_total", ERRORS), errors)?;
+        self.errors(&named("request_error", "request_error_total", ERRORS), &details)?;
         for Distribution { current, legacy, help, of } in &DISTRIBUTIONS {
             if let Some(legacy) = legacy {
                 let rows = details.iter().map(|(labels, sum)| (labels.clone(), of(sum)));
@@ -245,31 +229,37 @@ impl RequestPage<'_> {
         Ok(())
     }
 
-    fn counts<L: EncodeLabelSet + Clone>(
+    fn totals<L: EncodeLabelSet + Clone>(
         &mut self,
         named: &MetricName,
         sums: &[(L, Recorder)],
-        count: fn(&Recorder) -> u64,
     ) -> Result<(), Error> {
-        self.counters(named, sums.iter().map(|(labels, sum)| (labels.clone(), count(sum))))
+        let total = |sum: &Recorder| ConstCounter::new(sum.total.load(Ordering::Relaxed));
+        let rows = sums.iter().map(|(labels, sum)| (labels.clone(), total(sum)));
+        named.encode(&mut self.encoder, MetricType::Counter, rows)
     }
 
-    fn counters<L: EncodeLabelSet>(
+    fn running<L: EncodeLabelSet + Clone>(
         &mut self,
         named: &MetricName,
-        rows: impl Iterator<Item = (L, u64)>,
+        sums: &[(L, Recorder)],
     ) -> Result<(), Error> {
-        let rows = rows.map(|(labels, count)| (labels, ConstCounter::new(count)));
-        self.rows(named, MetricType::Counter, rows)
+        let running = |sum: &Recorder| ConstGauge::new(sum.running.load(Ordering::Relaxed));
+        let rows = sums.iter().map(|(labels, sum)| (labels.clone(), running(sum)));
+        named.encode(&mut self.encoder, MetricType::Gauge, rows)
     }
 
-    fn gauges<L: EncodeLabelSet>(
+    fn errors<L: EncodeLabelSet + Clone>(
         &mut self,
         named: &MetricName,
-        rows: impl Iterator<Item = (L, i64)>,
+        sums: &[(L, Recorder)],
     ) -> Result<(), Error> {
-        let rows = rows.map(|(labels, value)| (labels, ConstGauge::new(value)));
-        self.rows(named, MetricType::Gauge, rows)
+        let rows = sums.iter().flat_map(|(labels, sum)| {
+            sum.failed_by_code().map(|(code, count)| {
+                ((labels.clone(), [("error_code", code)]), ConstCounter::new(count))
+            })
+        });
+        named.encode(&mut self.encoder, MetricType::Counter, rows)
     }
 
     fn histograms<'h, L: EncodeLabelSet>(
@@ -280,40 +270,8 @@ impl RequestPage<'_> {
         let mut is_first = true;
         // Empty ones are most of a long page. The first row shows that there is such a metric.
         let rows = rows.filter(|(_, found)| std::mem::take(&mut is_first) || !found.is_empty());
-        self.rows(named, SharedHistogram::TYPE, rows.map(|(labels, found)| (labels, found.clone())))
-    }
-
-    fn rows<L: EncodeLabelSet, M: EncodeMetric>(
-        &mut self,
-        MetricName { name, help }: &MetricName,
-        kind: MetricType,
-        rows: impl Iterator<Item = (L, M)>,
-    ) -> Result<(), Error> {
-        let mut rows = rows.peekable();
-        if rows.peek().is_none() {
-            return Ok(());
-        }
-        let mut family = self.encoder.encode_descriptor(name, help, None, kind)?;
-        for (labels, metric) in rows {
-            metric.encode(family.encode_family(&labels)?)?;
-        }
-        Ok(())
-    }
-}
-
-/// The name and the help text of a metric.
-struct MetricName {
-    name: String,
-    help: String,
-}
-
-impl MetricName {
-    fn current(name: &str, help: &str) -> Self {
-        Self { name: current_name(name), help: format!("{}.", current_help(help)) }
-    }
-
-    fn legacy(name: &str, successor: &str, help: &str) -> Self {
-        Self { name: name.to_owned(), help: format!("{}.", legacy_help(successor, help)) }
+        let rows = rows.map(|(labels, found)| (labels, found.clone()));
+        named.encode(&mut self.encoder, MetricType::Histogram, rows)
     }
 }
 
@@ -327,72 +285,4 @@ fn grouped<L: Ord>(
         groups.entry(labels(own)).or_insert_with(Recorder::empty).add(sum);
     }
     groups.into_iter().collect()
-}
-
-impl Recorder {
-    fn total(&self) -> u64 {
-        self.total.load(Ordering::Relaxed)
-    }
-
-    fn running(&self) -> i64 {
-        self.running.load(Ordering::Relaxed)
-    }
-
-    /// The failures that have happened, with their counts.
-    fn failed_by_code(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = self.failures.iter().map(|count| count.load(Ordering::Relaxed));
-        let counts = Failure::ALL.iter().map(|failure| failure.code()).zip(counts);
-        counts.filter(|(_, count)| 0 < *count)
-    }
-}
-
-#[derive(Clone, Debug, EncodeLabelSet)]
-struct ErrorLabels {
-    model_name: String,
-    target_model_name: String,
-    fairness_id: String,
-    priority: String,
-    error_code: &'static str,
-}
-
-impl From<(&RequestLabels, &'static str)> for ErrorLabels {
-    fn from((labels, error_code): (&RequestLabels, &'static str)) -> Self {
-        let RequestLabels { model_name, target_model_name, fairness_id, priority } = labels.clone();
-        Self { model_name, target_model_name, fairness_id, priority, error_code }
-    }
-}
-
-#[derive(Clone, Debug, EncodeLabelSet)]
-struct StreamingLabels {
-    model_name: String,
-    target_model_name: String,
-    fairness_id: String,
-    priority: String,
-    streaming: &'static str,
-}
-
-impl From<(&RequestLabels, &'static str)> for StreamingLabels {
-    fn from((labels, streaming): (&RequestLabels, &'static str)) -> Self {
-        let RequestLabels { model_name, target_model_name, fairness_id, priority } = labels.clone();
-        Self { model_name, target_model_name, fairness_id, priority, streaming }
-    }
-}
-
-#[derive(Clone, Debug, EncodeLabelSet)]
-struct LegacyErrorLabels {
-    model_name: String,
-    target_model_name: String,
-    error_code: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
-struct LegacyTotalLabels {
-    model_name: String,
-    target_model_name: String,
-    priority: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
-struct ModelLabels {
-    model_name: String,
 }

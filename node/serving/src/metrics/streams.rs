@@ -4,22 +4,11 @@ use std::time::Duration;
 
 use convoy_formats::Unread;
 use prometheus_client::{
-    encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
 
 use super::{buckets, histogram::SharedHistogram};
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct CodeLabels {
-    code: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct BoundLabels {
-    bound: &'static str,
-}
 
 /// How a stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,10 +23,9 @@ pub enum StreamEnd {
     Refused,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ReasonLabels {
-    reason: &'static str,
-}
+/// The label of each [`StreamEnd`], in its order.
+const STREAM_ENDS: [&str; StreamEnd::Refused as usize + 1] =
+    ["OK", "Canceled", "InvalidArgument", "ResourceExhausted"];
 
 /// In the order of the counters of prompts that were not read.
 const UNREAD: [(Unread, &str); 4] = [
@@ -91,48 +79,26 @@ pub enum Bound {
     Frames,
 }
 
-impl Bound {
-    const ALL: [Self; 11] = [
-        Self::BodyBytes,
-        Self::BodiesBytes,
-        Self::Streams,
-        Self::Deadline,
-        Self::Connections,
-        Self::ConnectionStreams,
-        Self::MessageBytes,
-        Self::ArrivingBytes,
-        Self::WaitingBytes,
-        Self::HeaderBytes,
-        Self::Frames,
-    ];
-
-    fn labels(self) -> BoundLabels {
-        let bound = match self {
-            Self::BodyBytes => "body_bytes",
-            Self::BodiesBytes => "bodies_bytes",
-            Self::Streams => "streams",
-            Self::Deadline => "deadline",
-            Self::Connections => "connections",
-            Self::ConnectionStreams => "connection_streams",
-            Self::MessageBytes => "message_bytes",
-            Self::ArrivingBytes => "arriving_bytes",
-            Self::WaitingBytes => "waiting_bytes",
-            Self::HeaderBytes => "header_bytes",
-            Self::Frames => "frames",
-        };
-        BoundLabels { bound }
-    }
-}
+/// The label of each [`Bound`], in its order.
+const BOUNDS: [&str; Bound::Frames as usize + 1] = [
+    "body_bytes",
+    "bodies_bytes",
+    "streams",
+    "deadline",
+    "connections",
+    "connection_streams",
+    "message_bytes",
+    "arriving_bytes",
+    "waiting_bytes",
+    "header_bytes",
+    "frames",
+];
 
 /// All metrics of streams. Clones share them.
 #[derive(Clone, Debug)]
 pub struct StreamMetrics {
-    ok: Counter,
-    cancelled: Counter,
-    invalid: Counter,
-    refused: Counter,
-    /// In the order of [`Bound::ALL`].
-    by_bound: [Counter; Bound::ALL.len()],
+    ends: [Counter; STREAM_ENDS.len()],
+    by_bound: [Counter; BOUNDS.len()],
     unread: [Counter; UNREAD.len()],
     faults: [Counter; GATEWAY_FAULTS.len()],
     open: Gauge,
@@ -144,23 +110,17 @@ pub struct StreamMetrics {
 
 impl StreamMetrics {
     pub fn register(registry: &mut Registry) -> Self {
-        let ends: Family<CodeLabels, Counter> = Family::default();
-        let end = |code| ends.get_or_create_owned(&CodeLabels { code });
-        let refused: Family<BoundLabels, Counter> = Family::default();
-        let unread: Family<ReasonLabels, Counter> = Family::default();
-        let faults: Family<ReasonLabels, Counter> = Family::default();
+        let (ends, by_end) = counters("code", STREAM_ENDS);
+        let (refused, by_bound) = counters("bound", BOUNDS);
+        let (unread, by_reason) = counters("reason", UNREAD.map(|(_, reason)| reason));
+        let (faults, by_fault) = counters("reason", GATEWAY_FAULTS);
         let metrics = Self {
-            ok: end("OK"),
-            cancelled: end("Canceled"),
-            invalid: end("InvalidArgument"),
-            refused: end("ResourceExhausted"),
-            // A counter that is absent at first has no visible increase when it appears.
-            by_bound: Bound::ALL.map(|bound| refused.get_or_create_owned(&bound.labels())),
-            unread: UNREAD.map(|(_, reason)| unread.get_or_create_owned(&ReasonLabels { reason })),
-            faults: GATEWAY_FAULTS
-                .map(|reason| faults.get_or_create_owned(&ReasonLabels { reason })),
+            ends: by_end,
+            by_bound,
+            unread: by_reason,
+            faults: by_fault,
             open: Gauge::default(),
-            duration: buckets::stream(),
+            duration: SharedHistogram::new(buckets::STREAM_SECONDS),
             held_bytes: Gauge::default(),
             connections: Gauge::default(),
             failed_handshakes: Counter::default(),
@@ -195,19 +155,11 @@ impl StreamMetrics {
     pub fn ended(&self, end: StreamEnd, duration: Duration) {
         self.open.dec();
         self.duration.observe(duration.as_secs_f64(), 1);
-        match end {
-            StreamEnd::Ok => self.ok.inc(),
-            StreamEnd::Cancelled => self.cancelled.inc(),
-            StreamEnd::Invalid => self.invalid.inc(),
-            StreamEnd::Refused => self.refused.inc(),
-        };
+        count(&self.ends, end as usize);
     }
 
-    pub fn refused_by(&self, bound: Bound) {
-        let mut counters = Bound::ALL.iter().zip(&self.by_bound);
-        if let Some((_, counter)) = counters.find(|(of, _)| **of == bound) {
-            counter.inc();
-        }
+    pub(crate) fn refused_by(&self, bound: Bound) {
+        count(&self.by_bound, bound as usize);
     }
 
     /// Counts a request whose prompt could not be read.
@@ -230,7 +182,7 @@ impl StreamMetrics {
         self.connections.inc();
     }
 
-    pub fn disconnected(&self) {
+    pub(crate) fn disconnected(&self) {
         self.connections.dec();
     }
 
@@ -238,13 +190,29 @@ impl StreamMetrics {
         if matches!(fault, GatewayFault::NoTls | GatewayFault::Handshake) {
             self.failed_handshakes.inc();
         }
-        if let Some(counter) = self.faults.get(fault as usize) {
-            counter.inc();
-        }
+        count(&self.faults, fault as usize);
     }
 
     /// How often each [`GatewayFault`] has happened.
     pub fn faults(&self) -> impl Iterator<Item = u64> {
         self.faults.iter().map(Counter::get)
+    }
+}
+
+type OneLabel = [(&'static str, &'static str); 1];
+
+/// A counter for each value of `label`, made at once: one that is absent at first has no visible increase when it appears.
+fn counters<const N: usize>(
+    label: &'static str,
+    values: [&'static str; N],
+) -> (Family<OneLabel, Counter>, [Counter; N]) {
+    let family = Family::<OneLabel, Counter>::default();
+    let counters = values.map(|value| family.get_or_create_owned(&[(label, value)]));
+    (family, counters)
+}
+
+fn count(counters: &[Counter], position: usize) {
+    if let Some(counter) = counters.get(position) {
+        counter.inc();
     }
 }

@@ -64,7 +64,7 @@ impl Chains {
     }
 
     /// How many blocks a further chain may have.
-    pub fn blocks_left(&self) -> usize {
+    pub(super) fn blocks_left(&self) -> usize {
         if self.ends.len() < PROMPTS_MAX { REQUEST_BLOCKS_MAX - self.blocks.len() } else { 0 }
     }
 

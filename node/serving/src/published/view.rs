@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::token_lengths::TokenLengths;
 
 /// Reads the current view without waiting. Clones read the same view.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PublishedView {
     view: Arc<ArcSwap<View>>,
     /// Counts changes of the members, their descriptions and their readiness, but not of loads.
@@ -20,8 +20,7 @@ pub struct PublishedView {
 impl PublishedView {
     /// Starts with an empty pool.
     pub fn new() -> Self {
-        let (membership, token_lengths) = (watch::Sender::new(0), TokenLengths::default());
-        Self { view: Arc::default(), membership, token_lengths }
+        Self::default()
     }
 
     /// What the pool's models make of text.
@@ -56,11 +55,5 @@ impl PublishedView {
         if members_changed {
             self.membership.send_modify(|changes| *changes = changes.wrapping_add(1));
         }
-    }
-}
-
-impl Default for PublishedView {
-    fn default() -> Self {
-        Self::new()
     }
 }

@@ -49,7 +49,7 @@ impl RunningRequests {
         u32::try_from(self.lock().turns.len()).unwrap_or(u32::MAX)
     }
 
-    /// Takes out the request that ends first. It learns so at the address.
+    /// Takes out the request that ends first. Returns where to send its verdict.
     pub(super) fn take_first(&self) -> Option<ReplyAddress> {
         self.lock().turns.pop_first().map(|(_, address)| address)
     }

@@ -196,7 +196,7 @@ impl RequestQueue {
         waiting.replies.insert(ticket, WaitingReply { address, priority, arrived_at });
         self.publish(&waiting.queue);
         drop(waiting);
-        self.wake();
+        self.0.due.notify_one();
         let behind = QueuedBehind { higher_priority, same_priority };
         Ok(QueuedRequest { queue: self.clone(), ticket, behind })
     }
@@ -225,12 +225,7 @@ impl RequestQueue {
         &self.0.arguments.settings
     }
 
-    /// Wakes the dispatcher.
-    pub(super) fn wake(&self) {
-        self.0.due.notify_one();
-    }
-
-    /// Waits until [`Self::wake`] has been called since the last call.
+    /// Waits until the dispatcher has something to do.
     pub(super) async fn due(&self) {
         self.0.due.notified().await;
     }
@@ -397,12 +392,16 @@ impl RequestQueue {
     }
 
     /// Whether a running request of `priority` may end for others.
-    pub fn may_evict(&self, priority: i32) -> bool {
+    pub(crate) fn may_evict(&self, priority: i32) -> bool {
         priority < 0 && self.settings().evicts
     }
 
     /// Allows a running request to be evicted. The verdict is sent to `address`.
-    pub fn register_evictable(&self, priority: i32, address: ReplyAddress) -> EvictableRequest {
+    pub(crate) fn register_evictable(
+        &self,
+        priority: i32,
+        address: ReplyAddress,
+    ) -> EvictableRequest {
         self.0.running.begin(priority, address)
     }
 
@@ -489,7 +488,7 @@ impl RequestQueue {
         });
         if self.settings().evicts {
             // Running requests here may have to end.
-            self.wake();
+            self.0.due.notify_one();
         }
     }
 

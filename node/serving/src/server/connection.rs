@@ -83,8 +83,8 @@ pub(super) struct ConnectionDriver<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<S> {
     pub(super) fn new(socket: S, thread: Rc<ServingThread>, go_away_at: Option<Instant>) -> Self {
-        let limits = thread.limits();
-        let transit = thread.transit();
+        let limits = thread.shared.limits.clone();
+        let transit = thread.shared.service.bounds.transit().clone();
         let now = clock::now();
         Self {
             socket,
@@ -180,7 +180,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<S> {
                 match self.poll_receive(cx)? {
                     Poll::Ready(true) => {}
                     Poll::Ready(false) => return Poll::Ready(Ok(TurnEnd::Closed)),
-                    // Without a budget the runtime says so although there may be more to read.
+                    // Without a budget the runtime returns `Pending` although there may be more to read.
                     Poll::Pending
                         if has_budget_remaining() && self.streams.end_left(&mut self.http2) =>
                     {
@@ -244,7 +244,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<S> {
     fn poll_timer(&mut self, cx: &mut Context<'_>) {
         let when = |driver: &Self| {
             let (streams, idle) = (driver.streams.wake_at(), Some(driver.idle.check_at()));
-            earlier(earlier(streams, idle), earlier(driver.first_bytes_due_at, driver.go_away_at))
+            [streams, idle, driver.first_bytes_due_at, driver.go_away_at]
+                .into_iter()
+                .flatten()
+                .min()
         };
         while let Some(at) = when(self) {
             if self.timer_at.is_none_or(|set| at < set) {
@@ -263,13 +266,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<S> {
             }
             if self.idle.check_at() <= now {
                 let scarce = self.streams.connections_are_scarce();
+                let (open, last) = (self.http2.active_streams(), self.http2.last_stream());
                 // A client that ignores GOAWAY is not sent another at the next check.
-                if self.idle.check(
-                    now,
-                    self.http2.active_streams(),
-                    self.http2.last_stream(),
-                    scarce,
-                ) {
+                if self.idle.check(now, open, last, scarce) {
                     self.http2.go_away();
                 }
             }
@@ -296,13 +295,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<S> {
             self.unflushed = false;
         }
         Poll::Ready(Ok(()))
-    }
-}
-
-fn earlier(a: Option<Instant>, b: Option<Instant>) -> Option<Instant> {
-    match (a, b) {
-        (Some(a), Some(b)) => Some(a.min(b)),
-        (a, b) => a.or(b),
     }
 }
 

@@ -41,7 +41,7 @@ pub mod tls;
 
 /// The phase of the server. All connections follow it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServerPhase {
+enum ServerPhase {
     Serving,
     /// No new streams; those that are open go on.
     GoingAway,

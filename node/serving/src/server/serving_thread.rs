@@ -2,14 +2,11 @@
 
 use std::{
     cell::RefCell,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 
-use convoy_http2::{Limits, budget::Budget};
+use convoy_http2::Limits;
 use rustls_server::ServerConfig;
 use tokio::sync::watch;
 
@@ -37,7 +34,6 @@ pub(super) struct SharedServer {
 /// A serving thread, as its connections see it.
 pub(super) struct ServingThread {
     pub(super) context: RefCell<ThreadContext>,
-    pub(super) readiness: Readiness,
     pub(super) heartbeat: Heartbeat,
     pub(super) shared: SharedServer,
 }
@@ -45,25 +41,6 @@ pub(super) struct ServingThread {
 impl ServingThread {
     pub(super) fn new(shared: SharedServer, heartbeat: Heartbeat) -> Self {
         let context = ThreadContext::new(Arc::clone(&shared.service), fastrand::Rng::new());
-        let readiness = shared.readiness.clone();
-        Self { context: RefCell::new(context), readiness, heartbeat, shared }
-    }
-
-    /// Counts an exchange that was opened.
-    pub(super) fn count_opened(&self) {
-        self.shared.opened.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn limits(&self) -> Limits {
-        self.shared.limits.clone()
-    }
-
-    /// The budget for messages and answers in transit.
-    pub(super) fn transit(&self) -> Budget {
-        self.shared.service.bounds.transit().clone()
-    }
-
-    pub(super) fn serves_health(&self) -> bool {
-        self.shared.serves_health
+        Self { context: RefCell::new(context), heartbeat, shared }
     }
 }

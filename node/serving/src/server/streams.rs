@@ -3,6 +3,7 @@
 use std::{
     collections::VecDeque,
     rc::Rc,
+    sync::atomic::Ordering,
     task::{Context, Poll},
     time::{Duration, Instant},
 };
@@ -50,7 +51,8 @@ pub(super) struct ServedStreams {
     leaving: Vec<StreamId>,
     /// Streams that are [`Serves::NoMessage`].
     silent: usize,
-    verdicts: Verdicts,
+    /// `None` until a request has to wait.
+    verdicts: Option<VerdictChannel>,
 }
 
 struct ServedStream {
@@ -79,9 +81,6 @@ enum Serves {
 }
 
 /// The queue's verdicts on a connection's requests.
-#[derive(Default)]
-struct Verdicts(Option<VerdictChannel>);
-
 type VerdictChannel = (
     mpsc::UnboundedSender<(StreamId, QueueVerdict)>,
     mpsc::UnboundedReceiver<(StreamId, QueueVerdict)>,
@@ -103,31 +102,28 @@ impl ServedStreams {
             leave_check_at: None,
             leaving: Vec::new(),
             silent: 0,
-            verdicts: Verdicts::default(),
+            verdicts: None,
         }
     }
 
     /// Counts a refusal that concerns no stream.
     pub(super) fn refused_by(&self, bound: Bound) {
-        self.thread.context.borrow().service.streams.refused_by(bound);
+        self.thread.shared.service.streams.refused_by(bound);
     }
 
     pub(super) fn count_no_http2(&self) {
-        self.thread.context.borrow().service.streams.fault(GatewayFault::NoHttp2);
+        self.thread.shared.service.streams.fault(GatewayFault::NoHttp2);
     }
 
     /// Whether idle connections are to make room for others.
     pub(super) fn connections_are_scarce(&self) -> bool {
-        self.thread.context.borrow().service.bounds.connections_are_scarce()
+        self.thread.shared.service.bounds.connections_are_scarce()
     }
 
     /// When [`Self::on_time`] has something to do.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let deadline = self.deadlines.front().map(|&(at, _)| at);
-        match (deadline, self.leave_check_at) {
-            (Some(deadline), Some(look)) => Some(deadline.min(look)),
-            (deadline, look) => deadline.or(look),
-        }
+        deadline.into_iter().chain(self.leave_check_at).min()
     }
 
     /// Shows the watchdog that the thread makes progress.
@@ -146,17 +142,13 @@ impl ServedStreams {
         let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
         let mut events = 0;
         while let Some(event) = turn.http2.poll_event() {
-            events += match &event {
-                Event::Message { message, .. } => 1 + message.len() / MESSAGE_BYTES_PER_EVENT,
-                Event::Opened { .. }
-                | Event::HalfClosed { .. }
-                | Event::Ended { .. }
-                | Event::Refused { .. }
-                | Event::GoAway { .. } => 1,
-            };
+            events += 1;
             match event {
                 Event::Opened { stream, head } => self.open(stream, &head, turn),
-                Event::Message { stream, message } => self.on_message(stream, message, turn),
+                Event::Message { stream, message } => {
+                    events += message.len() / MESSAGE_BYTES_PER_EVENT;
+                    self.on_message(stream, message, turn);
+                }
                 Event::HalfClosed { stream } => self.on_half_close(stream, turn),
                 Event::Ended { stream, cause } => self.on_end(stream, &cause, turn),
                 Event::Refused { fault } => {
@@ -212,7 +204,7 @@ impl ServedStreams {
                 self.silent += 1;
                 Serves::NoMessage
             }
-            HEALTH_CHECK_PATH if self.thread.serves_health() => Serves::Health,
+            HEALTH_CHECK_PATH if self.thread.shared.serves_health => Serves::Health,
             path => {
                 let text = format!("{} is not served here", String::from_utf8_lossy(path));
                 return turn.http2.finish(id, Status::Unimplemented, &text);
@@ -293,7 +285,7 @@ impl ServedStreams {
             let text = "the message is no HealthCheckRequest";
             return self.finish(id, Status::InvalidArgument, text, turn);
         };
-        let status = self.thread.readiness.status_of(&request.service).into();
+        let status = self.thread.shared.readiness.status_of(&request.service).into();
         let answer = HealthCheckResponse { status }.encode_to_vec();
         // The client may have reset the stream.
         let _ = turn.http2.send_message(id, &answer, &[], &[]);
@@ -335,8 +327,8 @@ impl ServedStreams {
         let stream = slot.filter(|stream| stream.id == id)?;
         if matches!(stream.serves, Serves::NoMessage) {
             self.silent -= 1;
-            self.thread.count_opened();
-            let exchange = Exchange::open(turn.context, turn.now).called_by(stream.caller);
+            self.thread.shared.opened.fetch_add(1, Ordering::Relaxed);
+            let exchange = Exchange::open(stream.caller, turn.context, turn.now);
             stream.serves = Serves::Exchange(Box::new(exchange));
         }
         match &mut stream.serves {
@@ -363,17 +355,9 @@ impl ServedStreams {
         }
     }
 
-    /// Queues the request of a stream.
-    fn wait(&mut self, id: StreamId, turn: &mut TurnContext<'_>) {
-        let address = self.address(id);
-        let Some(exchange) = self.exchange(id, turn) else { return };
-        let flow = exchange.wait(address, turn.context, turn.now);
-        self.send(id, flow, turn);
-    }
-
     /// Where the queue's verdicts on a stream are sent.
     fn address(&mut self, id: StreamId) -> ReplyAddress {
-        let (connection, _) = self.verdicts.0.get_or_insert_with(mpsc::unbounded_channel);
+        let (connection, _) = self.verdicts.get_or_insert_with(mpsc::unbounded_channel);
         ReplyAddress { connection: connection.clone(), stream: id }
     }
 
@@ -386,15 +370,16 @@ impl ServedStreams {
         turn_max: Duration,
     ) -> bool {
         let mut until = None;
-        while let Some((_, verdicts)) = &mut self.verdicts.0
+        while let Some((_, verdicts)) = &mut self.verdicts
             && let Poll::Ready(Some((stream, verdict))) = verdicts.poll_recv(cx)
         {
             let now = clock::now();
-            self.with_turn(http2, now, |streams, turn| {
-                let Some(exchange) = streams.exchange(stream, turn) else { return };
-                let flow = exchange.on_verdict(verdict, turn.context, turn.now);
-                streams.go_on(stream, flow, turn);
-            });
+            let thread = Rc::clone(&self.thread);
+            let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
+            if let Some(exchange) = self.exchange(stream, turn) {
+                let flow = exchange.on_verdict(verdict, turn.context, now);
+                self.go_on(stream, flow, turn);
+            }
             if *until.get_or_insert(now + turn_max) <= clock::now() {
                 return false;
             }
@@ -404,10 +389,7 @@ impl ServedStreams {
 
     /// Refuses the requests that wait, because the replica stops.
     fn refuse_waiting(&mut self, turn: &mut TurnContext<'_>) {
-        let waits = self.open.iter().flatten().filter(|stream| match &stream.serves {
-            Serves::Exchange(exchange) => exchange.waits(),
-            Serves::NoMessage | Serves::Health => false,
-        });
+        let waits = self.open.iter().flatten().filter(|stream| stream.is(Exchange::waits));
         let waiting: Vec<StreamId> = waits.map(|stream| stream.id).collect();
         for id in waiting {
             let Some(exchange) = self.exchange(id, turn) else { continue };
@@ -419,7 +401,12 @@ impl ServedStreams {
     /// Sends what an exchange answers, or ends the stream with its fault.
     fn go_on(&mut self, id: StreamId, flow: Result<Flow, StreamError>, turn: &mut TurnContext<'_>) {
         match flow {
-            Ok(Flow::Waits) => self.wait(id, turn),
+            Ok(Flow::Waits) => {
+                let address = self.address(id);
+                let Some(exchange) = self.exchange(id, turn) else { return };
+                let flow = exchange.wait(address, turn.context, turn.now);
+                self.send(id, flow, turn);
+            }
             Ok(Flow::Evictable) => {
                 self.send(id, Flow::Open, turn);
                 let address = self.address(id);
@@ -437,17 +424,6 @@ impl ServedStreams {
         }
     }
 
-    fn with_turn(
-        &mut self,
-        http2: &mut Connection,
-        now: Instant,
-        work: impl FnOnce(&mut Self, &mut TurnContext<'_>),
-    ) {
-        let thread = std::rc::Rc::clone(&self.thread);
-        let context = &mut thread.context.borrow_mut();
-        work(self, &mut TurnContext { http2, context, now });
-    }
-
     /// Begins to leave: streams that wait for a response end at once, and those on which a response passes when they are
     /// quiet.
     ///
@@ -458,10 +434,7 @@ impl ServedStreams {
         let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
         self.leave_check_at = Some(now + LEAVE_CHECK_INTERVAL);
         self.refuse_waiting(turn);
-        self.leave(|stream| match &stream.serves {
-            Serves::Exchange(exchange) => !exchange.is_responding(),
-            Serves::NoMessage | Serves::Health => false,
-        });
+        self.leave(|stream| !stream.is(Exchange::is_responding));
     }
 
     /// Leaves the streams on which nothing has come for a while.
@@ -515,11 +488,7 @@ impl ServedStreams {
     /// Marks the streams for which `when` is true and that can end without losing data.
     fn leave(&mut self, when: impl Fn(&ServedStream) -> bool) {
         for stream in self.open.iter_mut().flatten() {
-            let may_leave = match &stream.serves {
-                Serves::Exchange(exchange) => exchange.may_leave(),
-                Serves::NoMessage | Serves::Health => false,
-            };
-            if may_leave && !stream.leaves && when(stream) {
+            if stream.is(Exchange::may_leave) && !stream.leaves && when(stream) {
                 stream.leaves = true;
                 self.leaving.push(stream.id);
             }
@@ -528,6 +497,11 @@ impl ServedStreams {
 }
 
 impl ServedStream {
+    /// Whether the stream serves an exchange of which `claim` is true.
+    fn is(&self, claim: impl FnOnce(&Exchange) -> bool) -> bool {
+        matches!(&self.serves, Serves::Exchange(exchange) if claim(exchange))
+    }
+
     /// Accounts for the end of a stream.
     fn close(self, end: StreamEnd, context: &ThreadContext, now: Instant) {
         match self.serves {

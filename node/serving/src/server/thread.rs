@@ -84,18 +84,6 @@ struct ConnectionCount {
     _permit: ConnectionPermit,
 }
 
-impl ConnectionCount {
-    /// `connections` was incremented when the connection was assigned.
-    fn new(
-        connections: Arc<AtomicUsize>,
-        metrics: StreamMetrics,
-        permit: ConnectionPermit,
-    ) -> Self {
-        metrics.connected();
-        Self { connections, metrics, _permit: permit }
-    }
-}
-
 impl Drop for ConnectionCount {
     fn drop(&mut self) {
         self.metrics.disconnected();
@@ -121,7 +109,9 @@ async fn run(
         let (thread, connections) = (Rc::clone(&thread), Arc::clone(&connections));
         tokio::task::spawn_local(async move {
             let metrics = thread.shared.service.streams.clone();
-            let _counted = ConnectionCount::new(connections, metrics, permit);
+            metrics.connected();
+            // `connections` was incremented when the connection was assigned.
+            let _counted = ConnectionCount { connections, metrics, _permit: permit };
             if let Err(error) = serve(socket, thread).await {
                 tracing::debug!(%error, "a gateway's connection failed");
             }

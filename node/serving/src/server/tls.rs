@@ -232,7 +232,7 @@ impl TlsError {
 }
 
 /// True if a handshake failed because the client disconnected, as port probes do.
-pub fn is_disconnect(error: &io::Error) -> bool {
+pub(super) fn is_disconnect(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::UnexpectedEof

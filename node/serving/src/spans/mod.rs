@@ -49,7 +49,7 @@ pub struct Traces {
 }
 
 /// Records nothing on this thread until the guard is dropped: what happens is part of a request that is not sampled.
-pub fn enter_unsampled() -> ContextGuard {
+pub(crate) fn enter_unsampled() -> ContextGuard {
     Context::enter_telemetry_suppressed_scope()
 }
 
@@ -60,7 +60,7 @@ impl Traces {
     }
 
     /// Adds to `span` the parts of a request's baggage that the operator asked for. `header` gives its headers.
-    pub fn add_baggage<'a>(
+    pub(crate) fn add_baggage<'a>(
         &self,
         span: &mut OpenSpan,
         header: impl FnOnce(&str) -> Option<&'a [u8]>,

@@ -90,7 +90,7 @@ impl TenantAccounts {
     }
 
     /// Charges `tenant` for a request; `None` if it has no limits. A refused request costs nothing.
-    pub fn admit(
+    pub(crate) fn admit(
         &self,
         tenant: &str,
         prompt_tokens: u32,

@@ -32,7 +32,7 @@ pub(super) const LIMIT_KEYS: [&str; 4] =
 
 impl TenantRefusal {
     /// The seconds after which the request would pass. Nobody knows when an open one ends.
-    pub fn retry_after_s(&self) -> u64 {
+    pub(crate) fn retry_after_s(&self) -> u64 {
         match self.exceeded {
             ExceededLimit::PerMinute { passes_after, .. } => {
                 passes_after.as_secs() + u64::from(passes_after.subsec_nanos() != 0)

@@ -167,15 +167,15 @@ fn play(talk: Talk) -> Result<Played, TestCaseError> {
 /// Ranks answers by the order that the protocol asks for.
 fn rank(answer: &EnvoyAnswer) -> u8 {
     match answer {
-        EnvoyAnswer::PickInHeaders | EnvoyAnswer::Headers(ExchangeHalf::Request) => 0,
+        EnvoyAnswer::PickInHeaders | EnvoyAnswer::Headers(Direction::Request) => 0,
         EnvoyAnswer::PickInBody { .. }
-        | EnvoyAnswer::BodyAsIs(ExchangeHalf::Request)
-        | EnvoyAnswer::Body { half: ExchangeHalf::Request, .. } => 1,
-        EnvoyAnswer::PickInTrailers | EnvoyAnswer::Trailers(ExchangeHalf::Request) => 2,
-        EnvoyAnswer::Headers(ExchangeHalf::Response) => 3,
-        EnvoyAnswer::BodyAsIs(ExchangeHalf::Response)
-        | EnvoyAnswer::Body { half: ExchangeHalf::Response, .. } => 4,
-        EnvoyAnswer::Trailers(ExchangeHalf::Response) => 5,
+        | EnvoyAnswer::BodyAsIs(Direction::Request)
+        | EnvoyAnswer::Body { half: Direction::Request, .. } => 1,
+        EnvoyAnswer::PickInTrailers | EnvoyAnswer::Trailers(Direction::Request) => 2,
+        EnvoyAnswer::Headers(Direction::Response) => 3,
+        EnvoyAnswer::BodyAsIs(Direction::Response)
+        | EnvoyAnswer::Body { half: Direction::Response, .. } => 4,
+        EnvoyAnswer::Trailers(Direction::Response) => 5,
     }
 }
 
@@ -226,7 +226,7 @@ fn every_question_is_answered_once_when_it_is_owed() {
             prop_assert_eq!(told(2), asked(2));
             match modes.request {
                 BodyMode::FullDuplexStreamed => {
-                    return_held_whole(ExchangeHalf::Request, &taken, &answers)?;
+                    return_held_whole(Direction::Request, &taken, &answers)?;
                 }
                 BodyMode::None | BodyMode::Streamed | BodyMode::Buffered => {
                     prop_assert_eq!(told(1), asked(1));
@@ -240,7 +240,7 @@ fn every_question_is_answered_once_when_it_is_owed() {
                 prop_assert_eq!(told(4), 0);
             }
             BodyMode::FullDuplexStreamed => {
-                return_held_whole(ExchangeHalf::Response, &taken, &answers)?;
+                return_held_whole(Direction::Response, &taken, &answers)?;
             }
             BodyMode::None | BodyMode::Streamed | BodyMode::Buffered => {
                 prop_assert_eq!(told(4), asked(4));
@@ -251,18 +251,14 @@ fn every_question_is_answered_once_when_it_is_owed() {
 }
 
 /// Checks that the full-duplex body of `half` came back, with as many ends as it had: one or none.
-fn return_held_whole(
-    half: ExchangeHalf,
-    taken: &[Input],
-    answers: &[EnvoyAnswer],
-) -> TestCaseResult {
+fn return_held_whole(half: Direction, taken: &[Input], answers: &[EnvoyAnswer]) -> TestCaseResult {
     let (mut sent, mut back) = (Vec::new(), Vec::new());
     // The first end counts, if it is the body's; it may be said twice, with the chunk before it.
     let (mut ended, mut ends) = (None, 0);
     for input in taken {
         match (half, input) {
-            (ExchangeHalf::Request, Input::RequestBody { chunk, end_of_stream })
-            | (ExchangeHalf::Response, Input::ResponseBody { chunk, end_of_stream }) => {
+            (Direction::Request, Input::RequestBody { chunk, end_of_stream })
+            | (Direction::Response, Input::ResponseBody { chunk, end_of_stream }) => {
                 if ended.is_none() {
                     sent.extend_from_slice(chunk);
                 }
@@ -271,11 +267,11 @@ fn return_held_whole(
                 }
             }
             (
-                ExchangeHalf::Request,
+                Direction::Request,
                 Input::RequestTrailers | Input::RequestHeaders { end_of_stream: true },
             )
             | (
-                ExchangeHalf::Response,
+                Direction::Response,
                 Input::ResponseTrailers | Input::ResponseHeaders { end_of_stream: true, .. },
             ) => {
                 ended.get_or_insert(0);
@@ -303,7 +299,13 @@ fn return_held_whole(
 #[test]
 fn a_body_comes_back_byte_for_byte_however_it_was_split() {
     let cuts = prop::collection::vec(any::<Index>(), 0..6);
-    let inputs = (0..200_000_usize, any::<u64>(), cuts, any::<bool>(), any::<ExchangeHalf>());
+    let inputs = (
+        0..200_000_usize,
+        any::<u64>(),
+        cuts,
+        any::<bool>(),
+        prop_oneof![Just(Direction::Request), Just(Direction::Response)],
+    );
     check(&inputs, |(bytes, seed, cuts, trailers, half)| {
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes + 1)).collect();
         cuts.extend([0, bytes]);
@@ -311,10 +313,10 @@ fn a_body_comes_back_byte_for_byte_however_it_was_split() {
         let mut random = fastrand::Rng::with_seed(seed);
         let whole: Bytes = std::iter::repeat_with(|| random.u8(..)).take(bytes).collect();
         let (headers, end) = match half {
-            ExchangeHalf::Request => {
+            Direction::Request => {
                 (Input::RequestHeaders { end_of_stream: false }, Input::RequestTrailers)
             }
-            ExchangeHalf::Response => {
+            Direction::Response => {
                 let headers = Input::ResponseHeaders { end_of_stream: false, streaming: false };
                 (headers, Input::ResponseTrailers)
             }
@@ -324,8 +326,8 @@ fn a_body_comes_back_byte_for_byte_however_it_was_split() {
             let chunk = whole.slice(cut[0]..cut[1]);
             let end_of_stream = !trailers && number + 2 == cuts.len();
             match half {
-                ExchangeHalf::Request => Input::RequestBody { chunk, end_of_stream },
-                ExchangeHalf::Response => Input::ResponseBody { chunk, end_of_stream },
+                Direction::Request => Input::RequestBody { chunk, end_of_stream },
+                Direction::Response => Input::ResponseBody { chunk, end_of_stream },
             }
         }));
         inputs.extend(trailers.then_some(end));
@@ -333,13 +335,4 @@ fn a_body_comes_back_byte_for_byte_however_it_was_split() {
             play(Talk { modes: Modes::default(), observe: true, waits: 0, inputs })?;
         return_held_whole(half, &taken, &answers)
     });
-}
-
-impl Arbitrary for ExchangeHalf {
-    type Parameters = ();
-    type Strategy = BoxedStrategy<Self>;
-
-    fn arbitrary_with((): ()) -> Self::Strategy {
-        prop_oneof![Just(Self::Request), Just(Self::Response)].boxed()
-    }
 }

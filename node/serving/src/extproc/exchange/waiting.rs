@@ -32,7 +32,7 @@ pub(super) struct OpenWait {
 
 impl Exchange {
     /// Queues the request after [`Flow::Waits`]. The verdict is sent to `address`, for [`Self::on_verdict`].
-    pub fn wait(
+    pub(crate) fn wait(
         &mut self,
         address: ReplyAddress,
         context: &mut ThreadContext,
@@ -78,7 +78,7 @@ impl Exchange {
     }
 
     /// True while the request waits in the queue.
-    pub fn waits(&self) -> bool {
+    pub(crate) fn waits(&self) -> bool {
         self.queued.is_some()
     }
 
@@ -90,41 +90,37 @@ impl Exchange {
     }
 
     /// Lets the request be ended for others after [`Flow::Evictable`], by a verdict that is sent to `address`.
-    pub fn allow_eviction(&mut self, address: ReplyAddress, context: &ThreadContext) {
+    pub(crate) fn allow_eviction(&mut self, address: ReplyAddress, context: &ThreadContext) {
         if let (Some(queue), Some(watch)) = (&context.service.queue, &mut self.watch) {
             watch.evictable = Some(queue.register_evictable(self.record.priority, address));
         }
     }
 
     /// Ends the wait, or the request.
-    pub fn on_verdict(
+    pub(crate) fn on_verdict(
         &mut self,
         verdict: QueueVerdict,
         context: &mut ThreadContext,
         now: Instant,
     ) -> Result<Flow, StreamError> {
-        match (verdict, self.queued.take()) {
-            (QueueVerdict::Released(released), Some(OpenWait { queued, since, .. })) => {
-                self.record.queued = Some(now.saturating_duration_since(since));
-                self.record.queued_behind = Some(queued.behind);
-                let flow = self.answer(NextAction::Pick, Vec::new(), context, now);
-                // The pick counts the request.
-                drop(released);
-                flow
-            }
-            (QueueVerdict::Expired { pool_is_empty }, Some(OpenWait { queued, since, .. })) => {
-                self.record.queued = Some(now.saturating_duration_since(since));
-                self.record.queued_behind = Some(queued.behind);
-                let refusal = if pool_is_empty {
-                    WaitRefusal::NoEndpointInTime
-                } else {
-                    WaitRefusal::TooLong
-                };
-                Ok(self.refuse(refusal.into(), context))
-            }
-            (QueueVerdict::Released(_) | QueueVerdict::Expired { .. }, None) => Ok(Flow::Open),
-            (QueueVerdict::Evicted, _) => Ok(self.evict(context)),
+        let was_waiting = self.waits();
+        if let Some(OpenWait { queued, since, .. }) = self.queued.take() {
+            self.record.queued = Some(now.saturating_duration_since(since));
+            self.record.queued_behind = Some(queued.behind);
         }
+        let refusal = match verdict {
+            QueueVerdict::Evicted => return Ok(self.evict(context)),
+            QueueVerdict::Released(_) | QueueVerdict::Expired { .. } if !was_waiting => {
+                return Ok(Flow::Open);
+            }
+            // It keeps its room in the pool until the pick has counted the request.
+            QueueVerdict::Released(_room) => {
+                return self.answer(NextAction::Pick, Vec::new(), context, now);
+            }
+            QueueVerdict::Expired { pool_is_empty: true } => WaitRefusal::NoEndpointInTime,
+            QueueVerdict::Expired { pool_is_empty: false } => WaitRefusal::TooLong,
+        };
+        Ok(self.refuse(refusal.into(), context))
     }
 
     /// Ends a running request. If the client has a part of the response, the gateway cuts it.
@@ -154,7 +150,7 @@ impl Exchange {
     }
 
     /// Refuses a request that waits when the replica stops. Gateways that try again reach another one.
-    pub fn refuse_waiting(&mut self, context: &mut ThreadContext) -> Flow {
+    pub(crate) fn refuse_waiting(&mut self, context: &mut ThreadContext) -> Flow {
         self.refuse(RequestRefusal::Wait(WaitRefusal::Stopping), context)
     }
 }

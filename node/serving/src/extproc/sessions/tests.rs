@@ -121,7 +121,8 @@ impl Picker {
             Request::ResponseHeaders(with_headers([(":status", "200")].into_iter())),
             Request::ResponseBody(whole(response)),
         ];
-        let mut exchange = Exchange::open(&self.0, clock::now());
+        let mut exchange =
+            Exchange::open(crate::extproc::CallingGateway::default(), &self.0, clock::now());
         let mut served = Served::default();
         for request in messages {
             let message = ProcessingRequest { request: Some(request), ..Default::default() };

@@ -54,9 +54,11 @@ impl Gateway {
 
     fn of(service: Service) -> Self {
         let thread = thread(service);
-        let readiness = thread.readiness.clone();
-        let (http2, streams) =
-            (Connection::new(thread.limits(), &Budget::default()), ServedStreams::new(thread));
+        let readiness = thread.shared.readiness.clone();
+        let (http2, streams) = (
+            Connection::new(thread.shared.limits.clone(), &Budget::default()),
+            ServedStreams::new(thread),
+        );
         let mut gateway = Self { http2, streams, readiness, now: clock::now(), is_envoy: true };
         gateway.receive(greeting());
         gateway.hears();
