@@ -214,7 +214,8 @@ pub trait Scorer: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Learns which of the candidates the request goes to.
+    /// Learns which of the candidates the request goes to. It is not called for a request that is
+    /// refused after its pick.
     fn picked(&self, _context: &PickContext<'_>, _candidate: Candidate) {}
 }
 

@@ -113,11 +113,7 @@ impl Profile {
         self.score(context, scratch);
         self.choose(context, random, scratch);
         let unpicked = || NoEndpoint::Unpicked { by: Arc::clone(&self.picker.name) };
-        let &picked = scratch.picked.first().ok_or_else(unpicked)?;
-        for Weighted { scorer, .. } in &self.scorers {
-            scorer.plugin.picked(context, picked);
-        }
-        Ok(picked)
+        scratch.picked.first().copied().ok_or_else(unpicked)
     }
 
     /// Removes from `scratch.kept` the candidates that a filter rejects.

@@ -36,7 +36,7 @@ impl Scheduler {
     }
 
     /// Chooses among `candidates`, which are positions in the context's view. If none of them can serve the request, those
-    /// that were set aside are candidates as well.
+    /// that were set aside are candidates as well. Scorers learn of the pick by [`Decision::confirm`].
     pub fn pick<'s>(
         &'s self,
         context: &PickContext<'_>,
@@ -131,6 +131,17 @@ pub struct ScorerScores<'s> {
 }
 
 impl<'s> Decision<'s> {
+    /// Tells the scorers of every profile that ran where the request goes. Call it once nothing can
+    /// refuse the request any more: scorers remember turns and adapters.
+    pub fn confirm(&self, context: &PickContext<'_>) {
+        for (profile, scratch) in self.scheduler.profiles.iter().zip(&self.scratch.profiles) {
+            let Some(&picked) = scratch.picked.first() else { continue };
+            for Weighted { scorer, .. } in &profile.scorers {
+                scorer.plugin.picked(context, picked);
+            }
+        }
+    }
+
     /// The endpoint that the request goes to.
     pub fn first(&self) -> Candidate {
         self.first

@@ -188,6 +188,7 @@ fn pick_best(
     if matched == 0 && request.wants_cached() {
         return Err(RequestRefusal::NotCached);
     }
+    decision.confirm(&pick_context);
     let mut sightings = SmallVec::new();
     sessions::sight(request, &decision, bindings, |candidate, keeps| {
         if let Some((prefixes, endpoint)) = prefixes.zip(endpoint(view, candidate)) {

@@ -36,6 +36,7 @@ fn picked(configuration: &str, world: &World) -> Result<Stages, String> {
     let candidates = world.candidates();
     let decision = checked.scheduler.pick(&context, &candidates, &mut random, &mut scratch);
     let decision = decision.map_err(|no_endpoint| no_endpoint.to_string())?;
+    decision.confirm(&context);
     let position = |candidate: Candidate| candidate.0;
     let encoders = decision.encoders().iter().copied().map(position).collect();
     Ok((position(decision.first()), decision.prefill().map(position), encoders))
@@ -59,6 +60,40 @@ fn a_stage_without_an_endpoint_is_served_by_the_one_that_answers() {
     assert_eq!(picked(STAGES, &World::of(&[role("prefill-decode")])), Ok((0, None, vec![])));
     let none = "filter decode-filter kept none of the candidates";
     assert_eq!(picked(STAGES, &World::of(&[role("prefill")])), Err(none.to_owned()));
+}
+
+/// Prompts take turns at their endpoints, which are picked before the one that answers.
+const TURNS: &str = "\
+plugins:
+- {type: disagg-profile-handler, parameters: {stageOrder: prefill-first}}
+- {type: prefill-filter}
+- {type: decode-filter}
+- {type: no-hit-lru-scorer}
+schedulingProfiles:
+- {name: prefill, plugins: [{pluginRef: prefill-filter}, {pluginRef: no-hit-lru-scorer}]}
+- {name: decode, plugins: [{pluginRef: decode-filter}]}
+";
+
+fn turns(world: &World) -> Vec<u64> {
+    world.view.members.iter().map(|member| member.endpoint.in_flight.cold_turn()).collect()
+}
+
+#[test]
+fn a_stage_takes_no_turn_if_a_later_one_fails() {
+    let world = World::of(&[role("prefill")]);
+    assert!(picked(TURNS, &world).is_err());
+    assert_eq!(turns(&world), [0]);
+}
+
+#[test]
+fn a_pick_takes_its_turn_only_when_it_is_confirmed() {
+    let (checked, world) = (checked(TURNS), World::of(&[role("prefill"), role("decode")]));
+    let (mut random, mut scratch) = (fastrand::Rng::with_seed(1), PickScratch::default());
+    let context = world.context();
+    let decision = checked.scheduler.pick(&context, &world.candidates(), &mut random, &mut scratch);
+    assert_eq!(turns(&world), [0, 0], "the request may still be refused");
+    decision.unwrap().confirm(&context);
+    assert_eq!(turns(&world), [1, 0]);
 }
 
 #[test]
