@@ -22,8 +22,8 @@ pub const PLUGINS: Registry = Registry {
     sources: &[],
     own: &[],
     known_elsewhere: elsewhere::KNOWN_ELSEWHERE,
-    deprecated: loader::DEPRECATED,
-    implied: loader::IMPLIED,
+    deprecated: DEPRECATED,
+    implied: IMPLIED,
     default_picker: pickers::max_score_picker::default_picker,
     default_detector: admission::utilization_detector::TYPE,
 };
@@ -49,8 +49,6 @@ mod parsers;
 mod requests;
 
 mod elsewhere;
-
-mod loader;
 
 mod first_token;
 
@@ -79,6 +77,23 @@ fn keep_if_any(candidates: &mut Vec<Candidate>, is_right: impl Fn(Candidate) -> 
         candidates.truncate(kept);
     }
 }
+
+/// Types that llm-d-router has removed or calls deprecated, unless a notice of their own says what to do.
+const DEPRECATED: &[(&str, &str)] = &[
+    ("pd-profile-handler", "disagg-profile-handler"),
+    ("by-label", "label-selector-filter"),
+    ("by-label-selector", "label-selector-filter"),
+];
+
+/// Types of which llm-d-router's loader adds a plugin, if a configuration has none.
+const IMPLIED: &[&str] = &[
+    "max-score-picker",
+    "single-profile-handler",
+    "utilization-detector",
+    "global-strict-fairness-policy",
+    "fcfs-ordering-policy",
+    "static-usage-limit-policy",
+];
 
 #[cfg(test)]
 mod tests;

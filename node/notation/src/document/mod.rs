@@ -5,7 +5,6 @@
 //! which refuses all others.
 
 mod fault;
-mod ignored;
 mod mapping;
 mod path;
 
@@ -14,8 +13,7 @@ use serde_saphyr::UserMessageFormatter;
 
 use crate::yaml::YamlNode;
 
-pub use fault::{DocumentFaults, DocumentProblem, Fault, SuggestedKey};
-pub use ignored::{IgnoredKey, IgnoredKeys};
+pub use fault::{DocumentFaults, DocumentProblem, Fault, IgnoredKey, IgnoredKeys, SuggestedKey};
 pub use mapping::{Mapping, Node};
 pub use path::{KeyPath, PathStep};
 

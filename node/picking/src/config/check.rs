@@ -11,7 +11,7 @@ use super::{
     ConfigProblem, Discovery, InvalidConfig, MetricsReading, Overrides, PrefixIndex, admission,
     data_layer,
     declared::{DeclaredPlugins, wrong_type},
-    flow_control, handler, models, prefix, profile, session,
+    flow_control, handler, prefix, profile, session,
     written::{Reference, WrittenConfig},
 };
 use crate::{
@@ -128,7 +128,7 @@ pub(super) fn check(
         prefix,
         discovery: data_layer::discovery(&written.data_layer, &declared, &mut notices)?,
         metrics,
-        models: models::check(&declared, &mut notices),
+        models: data_layer::models(&declared, &mut notices),
         parsers: parsers(written, &declared, plugins)?,
         admission: admission::check(saturation, has_stages, &declared),
         flow_control: queues.then_some(flow_control.settings),

@@ -1,4 +1,4 @@
-//! The sources of endpoints and of their loads.
+//! The sources of endpoints, of their loads and of their models.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     endpoints::EndpointSource,
-    registry::Plugin,
+    registry::{Plugin, PluginRole},
     role_of,
     settings::{CacheInfo, MetricsExtractor, MetricsSource},
 };
@@ -220,4 +220,31 @@ fn override_extractor(
     });
     fill(&mut engine.cache, ("cache-info-metric", cache_info), written, notices);
     extractor
+}
+
+/// The path of the list of models on a model server.
+const MODELS_PATH: &str = "/v1/models";
+
+/// How model servers are asked for their models; `None` if no plugin answers clients with them.
+pub(super) fn models(
+    declared: &DeclaredPlugins<'_>,
+    notices: &mut Vec<String>,
+) -> Option<MetricsSource> {
+    let answers = |declared: &Declared<'_>| {
+        declared.plugin.roles.iter().any(|role| matches!(role, PluginRole::ModelsResponder))
+    };
+    let mut sources = declared
+        .iter()
+        .filter_map(|declared| Some((role_of!(declared.plugin, ModelsSource)?, declared)));
+    let source = sources.next();
+    if !declared.iter().any(answers) {
+        let notice = |(_, Declared { at, .. }): (&MetricsSource, &Declared<'_>)| {
+            format!("{at}: has no effect without a models-responder")
+        };
+        notices.extend(source.map(notice));
+        return None;
+    }
+    let mut source = source.map(|(source, _)| source.clone()).unwrap_or_default();
+    source.path.get_or_insert_with(|| MODELS_PATH.to_owned());
+    Some(source)
 }

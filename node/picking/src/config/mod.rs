@@ -5,7 +5,6 @@
 //! fault prevents the start with an [`InvalidConfig`] that names file, key, value and remedy.
 
 mod admission;
-mod built_in;
 mod check;
 mod data_layer;
 mod declared;
@@ -13,26 +12,27 @@ mod error;
 mod faults;
 mod flow_control;
 mod handler;
-mod models;
-mod overrides;
 mod prefix;
 mod profile;
 mod session;
 mod written;
 
-use std::{fmt, path::PathBuf};
+use std::{fmt, path::PathBuf, time::Duration};
+
+use convoy_notation::document::Document;
+use convoy_system::file::read_text;
+
+use crate::{
+    admission::SaturationLimits,
+    registry::Registry,
+    settings::{MetricSpec, Scheme},
+};
 
 pub use check::{Checked, feature_gate};
 pub use data_layer::{Discovery, MetricsReading};
 pub use error::{ConfigError, ConfigProblem, InvalidConfig};
 pub use faults::{PlacedFault, check_all};
-pub use overrides::Overrides;
 pub use prefix::PrefixIndex;
-
-use convoy_notation::document::Document;
-use convoy_system::file::read_text;
-
-use crate::registry::Registry;
 
 /// Where a configuration comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,12 +53,12 @@ impl ConfigSource {
             Self::File(path) => read_text(path, BYTES_MAX)
                 .map_err(|source| ConfigError::Read { path: path.clone(), source })?,
         };
-        Ok(if text.is_empty() { built_in::TEXT.to_owned() } else { text })
+        Ok(if text.is_empty() { BUILT_IN.to_owned() } else { text })
     }
 
     /// What the operator has to know of the `text` that was read.
     pub fn notice(&self, text: &str) -> Option<String> {
-        let is_empty = text == built_in::TEXT && matches!(self, Self::File(_));
+        let is_empty = text == BUILT_IN && matches!(self, Self::File(_));
         is_empty.then(|| format!("{self} is empty, so the built-in configuration applies"))
     }
 }
@@ -91,3 +91,40 @@ pub fn load(
     checked.notices.extend(source.notice(&text));
     Ok(checked)
 }
+
+/// What is set outside of the configuration: the feature gates, and the flags and environment
+/// variables of older releases, which plugin parameters have replaced.
+///
+/// `None` is not set; `Some(None)` means that the metric is not read. Feature gates and the limits
+/// of saturation override the configuration; all else fills in what plugins leave out.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Overrides {
+    /// Whether requests wait while the pool is full.
+    pub flow_control: Option<bool>,
+    /// Whether metrics appear under their older names, too.
+    pub older_metrics: Option<bool>,
+    pub saturation: SaturationLimits,
+    /// Between two reads of a metrics page, where the configuration does not say it; zero if unknown.
+    pub scrape_interval: Duration,
+    pub port: Option<u16>,
+    pub path: Option<String>,
+    pub scheme: Option<Scheme>,
+    pub insecure_skip_verify: Option<bool>,
+    pub waiting_requests: Option<Option<MetricSpec>>,
+    pub running_requests: Option<Option<MetricSpec>>,
+    pub kv_used_ratio: Option<Option<MetricSpec>>,
+    pub lora: Option<Option<MetricSpec>>,
+    pub cache_info: Option<Option<MetricSpec>>,
+}
+
+/// The configuration of a picker that is given none. All but the scorer follows from the defaults.
+const BUILT_IN: &str = "
+apiVersion: llm-d.ai/v1alpha1
+kind: EndpointPickerConfig
+plugins:
+- type: cost-scorer
+schedulingProfiles:
+- name: default
+  plugins:
+  - pluginRef: cost-scorer
+";

@@ -4,9 +4,7 @@ mod adapter_uses;
 mod answers;
 mod health;
 mod in_flight;
-mod listed;
 mod load;
-mod projected;
 mod reading;
 mod records;
 mod roster;
@@ -17,23 +15,22 @@ mod source;
 mod speeds;
 mod standing;
 mod view;
-mod work;
 
 pub use adapter_uses::{AdapterName, AdapterUses};
 pub use answers::{AnswerSum, EndpointAnswers, LATE_STEPS};
 pub use health::{EndpointHealth, EventCounts};
 pub use in_flight::{CachedTokens, InFlight, InFlightDifference, TOKENS_MIN, Tally, UnderWay};
-pub use listed::{ListedEndpoint, PoolEvent};
-pub use load::{Load, LoraAdapters};
-pub use projected::ProjectedLoad;
+pub use load::{Load, LoraAdapters, ProjectedLoad};
 pub use reading::{EndpointReading, ReadingNews, ReadingReport, ReadingTimes};
 pub use records::{PoolChange, PoolRecords, ScrapedLoad, restarts_seen};
 pub use roster::{Roster, RosterChange};
 pub use scrape_duty::{ScrapeAttempt, ScrapeDuty};
 pub use scrape_pace::ScrapePace;
 pub use slots::Slots;
-pub use source::{EndpointSource, SourceListener, SourceTask, SourceUnusable, SourceUpdate};
-pub use speeds::PoolSpeeds;
+pub use source::{
+    EndpointSource, ListedEndpoint, PoolEvent, SourceListener, SourceTask, SourceUnusable,
+    SourceUpdate,
+};
+pub use speeds::{PoolSpeeds, PromptWork};
 pub use standing::{EndpointEvent, EndpointTrouble, FAILURES_MAX, Standing};
 pub use view::{EndpointKey, Member, PoolEndpoint, Sample, View};
-pub use work::PromptWork;

@@ -1,8 +1,8 @@
 //! What every source of endpoints has in common, whether it reads a file or asks the API server.
 
-use std::{error::Error, fmt, pin::Pin};
+use std::{collections::BTreeMap, error::Error, fmt, pin::Pin};
 
-use super::PoolEvent;
+use super::EndpointKey;
 use crate::policies::Policies;
 
 /// What a source reports.
@@ -44,4 +44,29 @@ pub struct SourceUnusable {
     #[source]
     pub cause: Option<Box<dyn Error + Send + Sync>>,
     pub remedy: String,
+}
+
+/// One endpoint as its source describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedEndpoint {
+    pub key: EndpointKey,
+    /// `host:port` of the metrics page with the endpoint's load; IPv6 is bracketed.
+    pub metrics_host: String,
+    pub labels: BTreeMap<String, String>,
+    /// Whether it may take requests. An endpoint that is not ready stays in the pool, with its
+    /// cached prefixes.
+    pub ready: bool,
+    /// The incarnation of the engine's process, if the source knows it.
+    pub incarnation: Option<String>,
+}
+
+/// A change of the pool, reported by its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PoolEvent {
+    /// The complete pool: these endpoints and no others.
+    Listed(Vec<ListedEndpoint>),
+    /// This endpoint was added or changed.
+    Upserted(ListedEndpoint),
+    /// This endpoint has left the pool.
+    Removed(EndpointKey),
 }

@@ -1,6 +1,4 @@
-//! How fast the pool's engines read prompts and write answers.
-
-use super::PromptWork;
+//! How much work a prompt is, and how fast the pool's engines do it.
 
 /// What is known of the pool's engines.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,5 +32,54 @@ impl PoolSpeeds {
 impl Default for PoolSpeeds {
     fn default() -> Self {
         Self::ASSUMED
+    }
+}
+
+/// What there is to compute of prompts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PromptWork {
+    pub prompts: u64,
+    /// Their tokens that the engine does not hold.
+    pub tokens: u64,
+    /// Thousands of pairs of such a token and one before it in its prompt. Attention computes each pair, so a token takes
+    /// longer the later it comes.
+    pub kilopairs: u64,
+}
+
+impl PromptWork {
+    /// That of a prompt of `tokens`, of which the engine lacks `uncached`.
+    pub fn of(uncached: u32, tokens: u32) -> Self {
+        let (uncached, tokens) = (u64::from(uncached.min(tokens)), u64::from(tokens));
+        let kilopairs = uncached * (tokens - uncached / 2) / 1000;
+        Self { prompts: 1, tokens: uncached, kilopairs }
+    }
+
+    #[must_use]
+    pub fn plus(self, more: Self) -> Self {
+        self.with(more, u64::wrapping_add)
+    }
+
+    /// The difference to an earlier sum.
+    #[must_use]
+    pub fn minus(self, less: Self) -> Self {
+        self.with(less, u64::wrapping_sub)
+    }
+
+    fn with(self, other: Self, operation: impl Fn(u64, u64) -> u64) -> Self {
+        Self {
+            prompts: operation(self.prompts, other.prompts),
+            tokens: operation(self.tokens, other.tokens),
+            kilopairs: operation(self.kilopairs, other.kilopairs),
+        }
+    }
+
+    /// Without what became negative, as between two updates of one sum.
+    pub(super) fn positive(self) -> Self {
+        let positive = |sum: u64| if sum.cast_signed() < 0 { 0 } else { sum };
+        Self {
+            prompts: positive(self.prompts),
+            tokens: positive(self.tokens),
+            kilopairs: positive(self.kilopairs),
+        }
     }
 }

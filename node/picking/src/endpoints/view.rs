@@ -9,8 +9,7 @@ use std::{
 
 use super::{
     in_flight::{InFlight, Tally},
-    load::Load,
-    projected::ProjectedLoad,
+    load::{Load, ProjectedLoad},
 };
 
 /// The identity of an endpoint over time.

@@ -2,17 +2,9 @@
 
 mod settings;
 
-mod ceiling;
-
 mod request;
 
 mod queue;
-
-mod release;
-
-mod eviction;
-
-mod demand;
 
 mod band;
 
@@ -20,8 +12,7 @@ mod tenant;
 
 mod service;
 
-pub use eviction::{EVICTION_GRACE, EvictableCounts};
-pub use queue::FlowQueue;
+pub use queue::{EVICTION_GRACE, EvictableCounts, FlowQueue};
 pub use request::{
     CountedRequest, DemandKey, PriorityDemand, QueueFull, QueueTicket, TenantDemand, WaitingRequest,
 };

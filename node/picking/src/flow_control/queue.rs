@@ -1,4 +1,5 @@
-//! The requests that wait on one replica, and what others say of theirs.
+//! The queue of one replica: which requests wait, which may go, which running ones end to make
+//! room, and what replicas tell each other of theirs.
 //!
 //! Events go in and decisions come out; time is passed in. Every step takes time that grows with the logarithm of what
 //! waits.
@@ -6,6 +7,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashMap},
+    ops::Bound,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -13,17 +15,21 @@ use std::{
 use super::{
     BandSettings, FlowSettings, Ordering, WaitLimit,
     band::Band,
-    request::{CountedRequest, DemandKey, QueueFull, QueueTicket, WaitingRequest},
-    tenant::RequestTurn,
+    request::{
+        CountedRequest, DemandKey, PriorityDemand, QueueFull, QueueTicket, TenantDemand,
+        WaitingRequest,
+    },
+    tenant::{ElsewhereDemand, NextRequest, RequestTurn},
 };
+use crate::admission::PoolRoom;
 
 /// What waits, by priority and tenant.
 #[derive(Debug)]
 pub struct FlowQueue {
-    pub(super) settings: FlowSettings,
+    settings: FlowSettings,
     began_at: Instant,
     /// The highest priority first.
-    pub(super) bands: BTreeMap<Reverse<i32>, Band>,
+    bands: BTreeMap<Reverse<i32>, Band>,
     places: HashMap<QueueTicket, QueuePlace>,
     expiries: BTreeSet<(Instant, QueueTicket)>,
     pool_is_empty: bool,
@@ -31,16 +37,16 @@ pub struct FlowQueue {
     /// Numbers the requests.
     arrivals: u64,
     /// What was changed last, by the numbers of the changes.
-    pub(super) changes: BTreeMap<u64, DemandKey>,
-    pub(super) changes_made: u64,
+    changes: BTreeMap<u64, DemandKey>,
+    changes_made: u64,
     /// The number of the last change at the last [`Self::tidy`].
     tidied: u64,
     /// Numbers the calls of [`Self::release`].
-    pub(super) rounds: u64,
+    rounds: u64,
     /// Since when requests here give way to others that do not go.
-    pub(super) giving_way_since: Option<Instant>,
+    giving_way_since: Option<Instant>,
     /// When to look next whether running requests have to end.
-    pub(super) evicts_at: Option<Instant>,
+    evicts_at: Option<Instant>,
 }
 
 /// Where a request waits.
@@ -160,7 +166,7 @@ impl FlowQueue {
     }
 
     /// Takes a request out, which is served at `served_at` if that is given.
-    pub(super) fn take(&mut self, ticket: QueueTicket, served_at: Option<Instant>) -> bool {
+    fn take(&mut self, ticket: QueueTicket, served_at: Option<Instant>) -> bool {
         let Some(place) = self.places.remove(&ticket) else { return false };
         if let Some(at) = place.expires_at {
             self.expiries.remove(&(at, ticket));
@@ -240,7 +246,7 @@ impl FlowQueue {
         self.bands.retain(|_, band| !band.tenants.is_empty());
     }
 
-    pub(super) fn band(&mut self, priority: i32) -> &mut Band {
+    fn band(&mut self, priority: i32) -> &mut Band {
         let (settings, began_at) = (&self.settings, self.began_at);
         let band = || Band::new(settings.band(priority), began_at);
         self.bands.entry(Reverse(priority)).or_insert_with(band)
@@ -253,6 +259,268 @@ impl FlowQueue {
         let before = std::mem::replace(&mut tenant.changed, self.changes_made);
         self.changes.remove(&before);
         self.changes.insert(self.changes_made, key.clone());
+    }
+
+    /// Takes out the requests that go at `now`.
+    ///
+    /// All replicas go through the same list in the same order: by priority, then by whose turn it is, then by when
+    /// requests are due. Each lets its own requests go, and sets room aside for those of others that come before them,
+    /// until their replica reports that they went.
+    pub fn release(&mut self, room: PoolRoom, now: Instant) -> Vec<QueueTicket> {
+        self.rounds += 1;
+        let (mut released, mut taken, mut steps) = (Vec::new(), 0.0, 0);
+        let priorities: Vec<i32> = self.bands.keys().map(|&Reverse(priority)| priority).collect();
+        let mut gives_way = false;
+        for priority in priorities {
+            let ceiling = self.settings.ceiling(priority, room.saturation(), self.rounds);
+            let borrowed = self.borrowed(priority, room);
+            let mut reserved: Vec<Arc<str>> = Vec::new();
+            while steps < STEPS_MAX && room.has_more(taken - borrowed, ceiling) {
+                steps += 1;
+                let Some(band) = self.bands.get_mut(&Reverse(priority)) else { break };
+                if band.requests == 0 {
+                    taken += count(band.elsewhere);
+                    break;
+                }
+                let Some((tenant, next)) = band.next() else { break };
+                taken += 1.0;
+                match next {
+                    NextRequest::Here(ticket) => {
+                        self.take(ticket, Some(now));
+                        released.push(ticket);
+                    }
+                    NextRequest::Elsewhere(position) => {
+                        band.reserve(&tenant, position, now);
+                        gives_way = true;
+                        reserved.push(tenant);
+                    }
+                }
+            }
+            if let Some(band) = self.bands.get_mut(&Reverse(priority)) {
+                for tenant in &reserved {
+                    band.unreserve(tenant);
+                }
+                gives_way |= 0 < band.elsewhere;
+            }
+        }
+        if !released.is_empty() || !gives_way || self.is_empty() || !room.has_more(0.0, 1.0) {
+            self.giving_way_since = None;
+        } else if GIVES_WAY_MAX
+            <= now.saturating_duration_since(*self.giving_way_since.get_or_insert(now))
+        {
+            self.giving_way_since = None;
+            released.extend(self.release_one(room, now));
+        }
+        released
+    }
+
+    /// Room that requests of `priority` use ahead of lower ones on other replicas. Those give way as soon as they know,
+    /// which takes longer than the most urgent requests should wait.
+    fn borrowed(&self, priority: i32, room: PoolRoom) -> f64 {
+        let lower = self.bands.range((Bound::Excluded(Reverse(priority)), Bound::Unbounded));
+        let lends = lower.into_iter().any(|(_, band)| 0 < band.elsewhere);
+        if lends { (room.requests_max * BORROWED_MAX).floor() } else { 0.0 }
+    }
+
+    /// Lets the first request here go that has room, whoever waits elsewhere.
+    fn release_one(&mut self, room: PoolRoom, now: Instant) -> Option<QueueTicket> {
+        let next = self.bands.iter().find_map(|(&Reverse(priority), band)| {
+            let ceiling = self.settings.ceiling(priority, room.saturation(), self.rounds);
+            band.next_here().filter(|_| room.has_more(0.0, ceiling))
+        });
+        next.filter(|&ticket| self.take(ticket, Some(now)))
+    }
+
+    /// How many requests that run here end at `now`. All replicas together end one for each request of priority 0 and
+    /// above that has waited for [`EVICTION_GRACE`], as far as they know. `shows_after` is the time until the pool's room
+    /// shows what that helped; nothing more ends before.
+    pub fn evict(&mut self, running: EvictableCounts, shows_after: Duration, now: Instant) -> u64 {
+        let is_due = self.evicts_at.is_none_or(|at| at <= now);
+        if !self.settings.evicts || running.here == 0 || !is_due {
+            return 0;
+        }
+        let urgent = self.urgent(running.all, now);
+        let wait = if urgent == 0 { LOOK_INTERVAL } else { shows_after.max(EVICTION_GRACE) };
+        self.evicts_at = Some(now + wait);
+        let ended_up_to = |position: u64| urgent * position / running.all.max(1);
+        ended_up_to(running.before + running.here) - ended_up_to(running.before)
+    }
+
+    /// Whether requests wait for which others may end.
+    pub fn is_urgent(&self) -> bool {
+        self.first_priority().is_some_and(|first| 0 <= first)
+    }
+
+    /// The requests of priority 0 and above that have waited for [`EVICTION_GRACE`], `most` of them at most.
+    fn urgent(&self, most: u64, now: Instant) -> u64 {
+        let mut urgent = 0;
+        let bands = self.bands.range(..=Reverse(0)).map(|(_, band)| band);
+        for tenant in bands.flat_map(Band::waiting) {
+            urgent += tenant.waited_for(EVICTION_GRACE, most, now);
+            if most <= urgent {
+                return most;
+            }
+        }
+        urgent
+    }
+
+    /// What waits here of the tenants whose last change comes after the change of number `since` and not after that of
+    /// number `upto`, `rows_max` of them at most, and the number of the last change among them.
+    pub fn changes(
+        &self,
+        (since, upto): (u64, u64),
+        rows_max: usize,
+        now: Instant,
+    ) -> (Vec<(DemandKey, TenantDemand)>, u64) {
+        let (mut last, mut seen) = (since, 0);
+        let changes = self.changes.range(since + 1..).take_while(|(number, _)| **number <= upto);
+        let changes = changes.take(rows_max);
+        let rows = changes.filter_map(|(&number, key)| {
+            (last, seen) = (number, seen + 1);
+            Some((key.clone(), self.demand(key, now)?))
+        });
+        let rows = rows.collect();
+        // The changes of forgotten tenants are not kept, but count as told.
+        (rows, if seen < rows_max { upto.max(since) } else { last })
+    }
+
+    /// The number of the last change.
+    pub fn last_change(&self) -> u64 {
+        self.changes_made
+    }
+
+    /// What waits here of a tenant.
+    fn demand(&self, key: &DemandKey, now: Instant) -> Option<TenantDemand> {
+        let band = self.bands.get(&Reverse(key.priority))?;
+        let tenant = band.tenants.get(&key.tenant)?;
+        Some(TenantDemand {
+            requests: tenant.waiting.len() as u64,
+            bytes: tenant.bytes,
+            oldest_at: tenant.arrivals.first_key_value().map_or(now, |(_, at)| *at),
+            next_at: tenant.waiting.first_key_value().map_or(now, |(turn, _)| turn.due_at),
+            served: band.clock.amount(tenant.served, now),
+            released: tenant.released,
+            last_turn_at: tenant.last_turn_at,
+        })
+    }
+
+    /// What waits by priority and tenant: here, and on all replicas. They come in no order: to sort many takes long, and
+    /// can be done while the queue goes on.
+    pub fn demands(&self, now: Instant) -> Vec<(DemandKey, [TenantDemand; 2])> {
+        let mut demands = Vec::new();
+        for (&Reverse(priority), band) in &self.bands {
+            for (name, tenant) in &band.tenants {
+                let key = DemandKey { priority, tenant: Arc::clone(name) };
+                let Some(here) = self.demand(&key, now) else { continue };
+                let mut all = here;
+                for (_, other) in &tenant.elsewhere {
+                    all.requests += other.requests;
+                    all.bytes += other.bytes;
+                    all.served += band.clock.amount(other.served, now);
+                    all.released += other.released;
+                    if 0 < other.requests {
+                        all.oldest_at = all.oldest_at.min(other.oldest_at);
+                        all.next_at = all.next_at.min(other.next_at);
+                    }
+                }
+                demands.push((key, [here, all]));
+            }
+        }
+        demands
+    }
+
+    /// What waits on all replicas by priority, the highest first.
+    pub fn priorities(&self, now: Instant) -> Vec<PriorityDemand> {
+        let waiting = self.bands.iter().filter(|(_, band)| 0 < band.requests + band.elsewhere);
+        let demands = waiting.map(|(&Reverse(priority), band)| {
+            let requests = band.requests + band.elsewhere;
+            let mut demand = PriorityDemand {
+                priority,
+                tenants: 0,
+                requests,
+                bytes: band.bytes,
+                oldest_at: now,
+            };
+            for tenant in band.waiting() {
+                demand.tenants += 1;
+                let elsewhere = tenant.elsewhere.iter().filter(|(_, other)| 0 < other.requests);
+                demand.bytes += elsewhere.clone().map(|(_, other)| other.bytes).sum::<u64>();
+                let here = tenant.arrivals.first_key_value().map(|(_, at)| *at);
+                let oldest = elsewhere.map(|(_, other)| other.oldest_at).chain(here).min();
+                demand.oldest_at = demand.oldest_at.min(oldest.unwrap_or(now));
+            }
+            demand
+        });
+        demands.collect()
+    }
+
+    /// The requests of higher priorities than `priority` that wait on all replicas, and those of the same one.
+    pub fn ahead(&self, priority: i32) -> [u64; 2] {
+        let waiting = |band: &Band| band.requests + band.elsewhere;
+        let higher = self.bands.range(..Reverse(priority)).map(|(_, band)| waiting(band)).sum();
+        [higher, self.bands.get(&Reverse(priority)).map_or(0, waiting)]
+    }
+
+    /// Learns what waits of a tenant on the replica that began at `replica`.
+    pub fn hear(&mut self, replica: u64, key: &DemandKey, demand: &TenantDemand, now: Instant) {
+        let band = self.band(key.priority);
+        let since = now.saturating_duration_since(demand.next_at);
+        let requests = u32::try_from(demand.requests).unwrap_or(u32::MAX);
+        let heard = ElsewhereDemand {
+            requests: demand.requests,
+            bytes: demand.bytes,
+            oldest_at: demand.oldest_at,
+            next_at: demand.next_at,
+            interval: since / requests.max(1),
+            served: band.clock.level(demand.served, now),
+            released: demand.released,
+            last_turn_at: demand.last_turn_at,
+            reserved: 0,
+        };
+        let before = band.edit(&key.tenant, |tenant| {
+            let known = tenant.elsewhere.iter_mut().find(|(other, _)| *other == replica);
+            if let Some((_, known)) = known {
+                return Some(std::mem::replace(known, heard));
+            }
+            tenant.elsewhere.push((replica, heard));
+            None
+        });
+        band.elsewhere += demand.requests;
+        band.elsewhere -= before.map_or(0, |before| before.requests);
+        if before.is_none_or(|before| before.released != heard.released) {
+            self.giving_way_since = None;
+        }
+    }
+
+    /// Forgets what all other replicas said.
+    pub fn forget_others(&mut self) {
+        let tenants = self.bands.values().flat_map(Band::tenants_by_name);
+        let others =
+            tenants.flat_map(|(_, tenant)| tenant.elsewhere.iter().map(|(other, _)| *other));
+        let others: BTreeSet<u64> = others.collect();
+        for other in others {
+            self.forget(other);
+        }
+    }
+
+    /// Forgets what a replica said.
+    pub fn forget(&mut self, replica: u64) {
+        for band in self.bands.values_mut() {
+            let of_replica = |(other, _): &(u64, ElsewhereDemand)| *other == replica;
+            let knows: Vec<_> = band
+                .tenants_by_name()
+                .into_iter()
+                .filter(|(_, tenant)| tenant.elsewhere.iter().any(of_replica))
+                .map(|(name, _)| Arc::clone(name))
+                .collect();
+            for name in knows {
+                let gone = band.edit(&name, |tenant| {
+                    let gone = tenant.elsewhere.extract_if(.., |other| of_replica(other));
+                    gone.map(|(_, demand)| demand.requests).sum::<u64>()
+                });
+                band.elsewhere -= gone;
+            }
+        }
     }
 }
 
@@ -271,5 +539,112 @@ impl RequestLimits {
 
     fn while_pool(self, is_empty: bool) -> Option<Duration> {
         if is_empty { self.empty } else { self.usual }
+    }
+}
+
+/// Steps of one [`FlowQueue::release`]: a microsecond each.
+const STEPS_MAX: u32 = 256;
+
+/// A request gives way for so long to requests on other replicas that do not go. Replicas hear of each other every few
+/// milliseconds, so a longer wait means that they disagree.
+const GIVES_WAY_MAX: Duration = Duration::from_millis(100);
+
+/// The share of the pool's room by which urgent requests may exceed it.
+const BORROWED_MAX: f64 = 0.01;
+
+fn count(requests: u64) -> f64 {
+    f64::from(u32::try_from(requests).unwrap_or(u32::MAX))
+}
+
+/// How many running requests may be ended: those of priorities below 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EvictableCounts {
+    pub here: u64,
+    /// On the replicas before this one, in an order that is the same for all.
+    pub before: u64,
+    /// On all replicas.
+    pub all: u64,
+}
+
+/// Requests of priority 0 and above wait this long before others end for them: many find room sooner.
+pub const EVICTION_GRACE: Duration = Duration::from_millis(200);
+
+/// Between two looks for requests that have waited for so long.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use convoy_system::clock;
+
+    use super::*;
+    use crate::flow_control::{DemandKey, FlowSettings, TenantDemand, WaitingRequest};
+
+    fn queue(now: Instant) -> FlowQueue {
+        FlowQueue::new(FlowSettings { evicts: true, ..FlowSettings::default() }, now)
+    }
+
+    fn push(queue: &mut FlowQueue, priority: i32, arrived_at: Instant) {
+        let tenant = Arc::from("a");
+        let (reading, wanted_at, wait_max) = (Duration::ZERO, None, None);
+        let request =
+            WaitingRequest { priority, tenant, bytes: 1, arrived_at, reading, wanted_at, wait_max };
+        queue.push(&request).unwrap();
+    }
+
+    const ALONE: EvictableCounts = EvictableCounts { here: 5, before: 0, all: 5 };
+    const SHOWS_AFTER: Duration = Duration::from_secs(2);
+
+    #[test]
+    fn one_running_request_ends_for_each_that_has_waited_a_while() {
+        let start = clock::now();
+        let mut queue = queue(start);
+        push(&mut queue, 0, start);
+        push(&mut queue, 3, start);
+        assert_eq!(queue.evict(ALONE, SHOWS_AFTER, start), 0);
+        let later = start + EVICTION_GRACE;
+        for _ in 0..9 {
+            push(&mut queue, 0, later);
+        }
+        assert_eq!(queue.evict(ALONE, SHOWS_AFTER, later), 2, "the others have just come");
+        assert_eq!(queue.evict(ALONE, SHOWS_AFTER, later + SHOWS_AFTER / 2), 0);
+        assert_eq!(queue.evict(ALONE, SHOWS_AFTER, later + SHOWS_AFTER), 5);
+    }
+
+    #[test]
+    fn nothing_ends_for_requests_that_might_end_themselves() {
+        let start = clock::now();
+        let mut queue = queue(start);
+        push(&mut queue, -1, start);
+        assert_eq!(queue.evict(ALONE, SHOWS_AFTER, start + SHOWS_AFTER), 0);
+        assert!(!queue.is_urgent());
+    }
+
+    #[test]
+    fn replicas_end_no_more_together_than_wait() {
+        let start = clock::now();
+        let running = [3, 0, 4, 1];
+        let key = DemandKey { priority: 1, tenant: Arc::from("a") };
+        for waiting in 1..10 {
+            let mut ended = 0;
+            for (position, here) in running.into_iter().enumerate() {
+                let mut queue = queue(start);
+                let demand = TenantDemand {
+                    requests: waiting,
+                    bytes: 1,
+                    oldest_at: start,
+                    next_at: start,
+                    served: 0.0,
+                    released: 0,
+                    last_turn_at: None,
+                };
+                queue.hear(7, &key, &demand, start);
+                let before = running.iter().take(position).sum();
+                let share = EvictableCounts { here, before, all: 8 };
+                ended += queue.evict(share, SHOWS_AFTER, start + Duration::from_hours(1));
+            }
+            assert_eq!(ended, waiting.min(8));
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use convoy_prefix_index::BlockHash;
 use convoy_proto::hot::HeaderList;
 
-use super::{cost::RequestCost, noise::NOISE};
+use super::cost::RequestCost;
 use crate::{
     endpoints::{Member, PoolSpeeds, ProjectedLoad, PromptWork, UnderWay, View},
     settings::{KUBERNETES_TOPOLOGY, SessionBinding, SessionSettings, TopologyLabels},
@@ -236,4 +236,13 @@ pub trait Picker: Send + Sync + fmt::Debug {
 pub trait Decider: Send + Sync + fmt::Debug {
     /// `decode` is the endpoint that writes the answer, if it is picked already.
     fn separates(&self, context: &PickContext<'_>, decode: Option<Candidate>) -> bool;
+}
+
+/// Scores within this fraction of the best usually count as equal: loads read some milliseconds apart
+/// differ by more.
+pub const NOISE: f64 = 0.02;
+
+/// The lowest score that counts as equal to `best`, where scores within the fraction `noise` of it do.
+pub fn score_min(best: f64, noise: f64) -> f64 {
+    best - noise * best.abs()
 }

@@ -3,8 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use super::{
-    Candidate, Filter, NoEndpoint, PickContext, Picker, Scored, Scorer, noise::NOISE,
-    scratch::ProfileScratch,
+    Candidate, Filter, PickContext, Picker, Scored, Scorer, plugin::NOISE, scratch::ProfileScratch,
 };
 
 /// A plugin with the type and the name that the configuration gives it.
@@ -173,4 +172,19 @@ impl Profile {
 /// Limits a score to 0 to 1; NaN becomes 0.
 fn in_range(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score.clamp(0.0, 1.0) }
+}
+
+/// Why a pick chose no endpoint.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoEndpoint {
+    #[error("there are no candidates")]
+    NoCandidates,
+    #[error("the screeners kept none of the candidates")]
+    Screened,
+    #[error("filter {by} kept none of the candidates")]
+    Filtered { by: Arc<str> },
+    #[error("picker {by} chose none of the candidates")]
+    Unpicked { by: Arc<str> },
+    #[error("the request names a profile that does not exist")]
+    NoProfile,
 }

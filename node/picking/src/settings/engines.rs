@@ -1,8 +1,6 @@
-//! The series of a metrics page with an endpoint's load, by engine.
+//! How a model server's metrics page is scraped, and which of its series have the load, by engine.
 
-use std::collections::BTreeMap;
-
-use super::MetricSpec;
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 /// Endpoint labels that name the engine, in order of precedence.
 pub const ENGINE_LABELS: [&str; 2] =
@@ -165,5 +163,146 @@ fn triton_tensorrt_llm() -> EngineMetrics {
             block_tokens: Some(cache("tokens_per")),
             blocks: Some(cache("max")),
         },
+    }
+}
+
+/// A series on a metrics page, written as `name` or `name{label=value,other="value"}`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MetricSpec {
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+}
+
+impl MetricSpec {
+    /// A metric with any labels. The name is not checked.
+    pub fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), labels: BTreeMap::new() }
+    }
+
+    /// Reads a specification; `None` if it is malformed. Values may be quoted.
+    pub fn from_text(text: &str) -> Option<Self> {
+        let text = text.trim();
+        let (name, labels) = match text.split_once('{') {
+            Some((name, rest)) => (name.trim_end(), rest.strip_suffix('}')?),
+            None => (text, ""),
+        };
+        if !is_name(name, true) || labels.contains(['{', '}']) {
+            return None;
+        }
+        let mut spec = Self::named(name);
+        if labels.trim().is_empty() {
+            return Some(spec);
+        }
+        for pair in labels.split(',') {
+            let (label, value) = pair.split_once('=')?;
+            let (label, value) = (label.trim(), value.trim());
+            let value = match value.strip_prefix('"') {
+                Some(quoted) => quoted.strip_suffix('"')?,
+                None if value.is_empty() || value.contains(char::is_whitespace) => return None,
+                None => value,
+            };
+            if !is_name(label, false) || value.contains('"') {
+                return None;
+            }
+            spec.labels.insert(label.to_owned(), value.to_owned());
+        }
+        Some(spec)
+    }
+}
+
+/// Whether `text` can name a metric (where colons are allowed) or a label.
+fn is_name(text: &str, colons: bool) -> bool {
+    let legal = |c: char| c.is_ascii_alphanumeric() || c == '_' || (colons && c == ':');
+    text.starts_with(|c: char| legal(c) && !c.is_ascii_digit()) && text.chars().all(legal)
+}
+
+/// How to scrape a model server's metrics page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MetricsSource {
+    pub scheme: Scheme,
+    /// Starts with `/`; `None` where each engine has its page by itself.
+    pub path: Option<String>,
+    /// Scrapes this port instead of the endpoint's own.
+    pub port: Option<u16>,
+    /// Accepts any certificate from the model server. Has no effect without TLS.
+    pub insecure_skip_verify: bool,
+    /// The authorities of the model servers' certificates; the system's if `None`.
+    pub ca_path: Option<PathBuf>,
+    /// The client certificate for mutual TLS.
+    pub client_certificate: Option<ClientCertificate>,
+    /// The scrape interval, if it differs from the general one.
+    pub interval: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scheme {
+    Http,
+    Https,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientCertificate {
+    pub certificate_path: PathBuf,
+    pub key_path: PathBuf,
+}
+
+impl Default for MetricsSource {
+    fn default() -> Self {
+        Self {
+            scheme: Scheme::Http,
+            path: None,
+            port: None,
+            insecure_skip_verify: true,
+            ca_path: None,
+            client_certificate: None,
+            interval: None,
+        }
+    }
+}
+
+impl Scheme {
+    /// `http` or `https`; nothing else.
+    pub fn from_text(text: &str) -> Option<Self> {
+        match text {
+            "http" => Some(Self::Http),
+            "https" => Some(Self::Https),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(text: &str, expected: Option<(&str, &[(&str, &str)])>) {
+        let expected = expected.map(|(name, labels)| MetricSpec {
+            name: name.to_owned(),
+            labels: labels.iter().map(|&(k, v)| (k.to_owned(), v.to_owned())).collect(),
+        });
+        assert_eq!(MetricSpec::from_text(text), expected, "{text}");
+    }
+
+    #[test]
+    fn a_name_alone_is_a_specification() {
+        check("vllm:num_requests_waiting", Some(("vllm:num_requests_waiting", &[])));
+        check(" up {} ", Some(("up", &[])));
+    }
+
+    #[test]
+    fn labels_may_be_quoted_or_not() {
+        check("m{type=waiting}", Some(("m", &[("type", "waiting")])));
+        check("m{ a = \"x y\" , b=z }", Some(("m", &[("a", "x y"), ("b", "z")])));
+        check("m{a=\"\"}", Some(("m", &[("a", "")])));
+    }
+
+    #[test]
+    fn malformed_specifications_are_refused() {
+        for text in [
+            "", "1m", "a b", "m{", "m}", "m{a}", "m{a=}", "m{a=\"x}", "m{a:b=c}", "m{a=b}}", "m{,}",
+        ] {
+            check(text, None);
+        }
     }
 }

@@ -1,11 +1,13 @@
-//! Learns the speeds of the pool from what its endpoints report of their answers.
+//! Learns how fast the pool's engines read prompts and write answers, from their answers.
+
+mod fit;
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
 };
 
-use super::fit::{Assumption, LeastSquares, PARTS, Parts};
+use self::fit::{Assumption, LeastSquares, PARTS, Parts};
 use crate::endpoints::{InFlight, Member, PoolSpeeds, PromptWork, ReadingNews, ReadingTimes, View};
 
 /// The seconds that one token of an answer is assumed to take.

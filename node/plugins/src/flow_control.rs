@@ -5,19 +5,38 @@ use std::{collections::BTreeMap, time::Duration};
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     flow_control::{Fairness, Holdback, Ordering, TurnPriority, UsageLimit},
-    registry::{Plugin, PluginRole},
+    registry::{Build, Plugin, PluginRole, PluginType},
 };
 
-pub(crate) fn global_strict() -> Plugin {
+pub(super) const PLUGINS: &[PluginType] = &[
+    ("global-strict-fairness-policy", Build::Plain(global_strict)),
+    ("round-robin-fairness-policy", Build::Plain(round_robin)),
+    ("program-aware-fairness", Build::Read(program_aware)),
+    ("fcfs-ordering-policy", Build::Plain(first_come)),
+    ("edf-ordering-policy", Build::Plain(earliest_deadline)),
+    ("slo-deadline-ordering-policy", Build::Plain(client_deadline)),
+    ("shortest-prompt-ordering-policy", Build::Plain(shortest_prompt)),
+    ("static-usage-limit-policy", Build::Read(static_limit)),
+    ("priority-holdback-policy", Build::Read(holdback)),
+    ("soft-reflective-ceiling-policy", Build::Plain(reflective)),
+    ("strict-band-selection-policy", Build::BuiltIn("the highest priority is always served first")),
+    ("sheddable-eviction-filter", Build::BuiltIn("only requests of priorities below 0 are ended")),
+    (
+        "priority-then-time-eviction-order-policy",
+        Build::BuiltIn("the lowest priority ends first, and the youngest of those"),
+    ),
+];
+
+fn global_strict() -> Plugin {
     PluginRole::Fairness(Fairness::None).into()
 }
 
-pub(crate) fn round_robin() -> Plugin {
+fn round_robin() -> Plugin {
     PluginRole::Fairness(Fairness::RoundRobin).into()
 }
 
 /// `program-aware-fairness`
-pub(crate) fn program_aware(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
+fn program_aware(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let strategy = parameters.text("strategy")?.unwrap_or("las").to_owned();
     let mut number = |key, default: f64| {
         let number = parameters.number(key)?.unwrap_or(default);
@@ -55,24 +74,24 @@ pub(crate) fn program_aware(parameters: &mut Mapping<'_>) -> Result<Plugin, Faul
 /// Thirty years, which stand for ever.
 const SECONDS_MAX: f64 = 1e9;
 
-pub(crate) fn first_come() -> Plugin {
+fn first_come() -> Plugin {
     PluginRole::Ordering(Ordering::FirstCome).into()
 }
 
-pub(crate) fn earliest_deadline() -> Plugin {
+fn earliest_deadline() -> Plugin {
     PluginRole::Ordering(Ordering::EarliestDeadline).into()
 }
 
-pub(crate) fn client_deadline() -> Plugin {
+fn client_deadline() -> Plugin {
     PluginRole::Ordering(Ordering::ClientDeadline).into()
 }
 
-pub(crate) fn shortest_prompt() -> Plugin {
+fn shortest_prompt() -> Plugin {
     PluginRole::Ordering(Ordering::ShortestPrompt).into()
 }
 
 /// `static-usage-limit-policy`
-pub(crate) fn static_limit(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
+fn static_limit(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let limit = parameters.number("threshold")?.unwrap_or(1.0);
     if limit <= 0.0 {
         return Err(parameters.refuse("threshold", "a number above 0"));
@@ -86,7 +105,7 @@ pub(crate) fn static_limit(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault
 }
 
 /// `priority-holdback-policy`
-pub(crate) fn holdback(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
+fn holdback(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     parameters.text("shape")?;
     let domain = parameters.text("domain")?.unwrap_or("rank").to_owned();
     let mut ceilings = BTreeMap::new();
@@ -120,6 +139,6 @@ pub(crate) fn holdback(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
 }
 
 /// `soft-reflective-ceiling-policy`
-pub(crate) fn reflective() -> Plugin {
+fn reflective() -> Plugin {
     PluginRole::UsageLimit(UsageLimit::Reflective).into()
 }
