@@ -19,8 +19,7 @@
 
 mod compact;
 mod ids;
-mod media_size;
-mod placeholder;
+mod media;
 pub(super) mod unescape;
 
 use std::ops::ControlFlow;
@@ -30,13 +29,13 @@ use bytes::Bytes;
 use self::{
     compact::Compactor,
     ids::{Ids, Varints},
-    placeholder::MediumPlaceholder,
+    media::MediumPlaceholder,
     unescape::Unescaper,
 };
-use super::{body::ChunkReader, json::BodySpan};
+use crate::{body::ChunkReader, json::BodySpan};
 
 pub(super) use ids::token_id;
-pub(super) use placeholder::Medium;
+pub(super) use media::Medium;
 
 /// Bytes of canonical text for one token.
 const TOKEN_BYTES: u64 = 4;
@@ -117,83 +116,7 @@ impl TextPiece {
     pub(super) fn fixed(fixed: FixedText) -> Self {
         Self { form: PieceForm::Fixed(fixed), span: BodySpan::default() }
     }
-}
 
-/// Where a piece of canonical text comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PieceSource {
-    /// The number of its prompt.
-    pub prompt: usize,
-    /// Whether it is text, of which the engine makes tokens. Otherwise four bytes stand for each
-    /// token.
-    pub is_text: bool,
-}
-
-/// The prompts of a request, as spans of its body.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Prompts {
-    pub(super) pieces: Vec<TextPiece>,
-    /// Each piece is a prompt of its own; otherwise all are one prompt.
-    pub(super) each: bool,
-}
-
-impl Prompts {
-    /// The number of prompts: each string or token-id list of a list is one.
-    pub fn count(&self) -> usize {
-        if self.each { self.pieces.len() } else { usize::from(!self.pieces.is_empty()) }
-    }
-
-    /// Finds out how many tokens each image and audio needs.
-    pub(super) fn measure_media(&mut self, chunks: &[Bytes]) {
-        let mut body = ChunkReader::new(chunks);
-        for piece in &mut self.pieces {
-            let PieceForm::Medium(medium) = &mut piece.form else { continue };
-            match medium {
-                Medium::Image { tokens } => {
-                    *tokens = media_size::image_tokens(&mut body, piece.span).unwrap_or(*tokens);
-                }
-                Medium::Audio { tokens } => {
-                    *tokens = media_size::audio_tokens(&mut body, piece.span).unwrap_or(*tokens);
-                }
-                Medium::Video => {}
-            }
-        }
-    }
-
-    /// Whether there are images, video or audio.
-    pub fn have_media(&self) -> bool {
-        self.pieces.iter().any(|piece| matches!(piece.form, PieceForm::Medium(_)))
-    }
-
-    /// The length of all prompts in tokens, estimated from their text.
-    pub fn tokens(&self) -> u32 {
-        let bytes: u64 = self.pieces.iter().map(TextPiece::bytes).sum();
-        u32::try_from(bytes.div_ceil(TOKEN_BYTES)).unwrap_or(u32::MAX)
-    }
-
-    /// Passes the canonical text to `sink`, in order and in pieces of any size, each with where it
-    /// comes from. `chunks` are those that were fed to the scanner. When `sink` breaks, the rest of
-    /// that prompt is skipped; an empty prompt has no pieces.
-    ///
-    /// Reading allocates nothing, and copies text only for escapes, white space and token ids.
-    pub fn read(
-        &self,
-        chunks: &[Bytes],
-        mut sink: impl FnMut(PieceSource, &[u8]) -> ControlFlow<()>,
-    ) {
-        let mut body = ChunkReader::new(chunks);
-        for (number, piece) in self.pieces.iter().enumerate() {
-            let prompt = if self.each { number } else { 0 };
-            let source = PieceSource { prompt, is_text: piece.is_text() };
-            let enough = piece.read(&mut body, &mut |bytes| sink(source, bytes));
-            if enough.is_break() && !self.each {
-                break;
-            }
-        }
-    }
-}
-
-impl TextPiece {
     fn is_text(&self) -> bool {
         match self.form {
             PieceForm::Text | PieceForm::Escaped | PieceForm::Json | PieceForm::Fixed(_) => true,
@@ -249,6 +172,80 @@ impl TextPiece {
                 placeholder.finish(sink)
             }
             PieceForm::Fixed(fixed) => sink(fixed.text().as_bytes()),
+        }
+    }
+}
+
+/// Where a piece of canonical text comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PieceSource {
+    /// The number of its prompt.
+    pub prompt: usize,
+    /// Whether it is text, of which the engine makes tokens. Otherwise four bytes stand for each
+    /// token.
+    pub is_text: bool,
+}
+
+/// The prompts of a request, as spans of its body.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Prompts {
+    pub(super) pieces: Vec<TextPiece>,
+    /// Each piece is a prompt of its own; otherwise all are one prompt.
+    pub(super) each: bool,
+}
+
+impl Prompts {
+    /// The number of prompts: each string or token-id list of a list is one.
+    pub fn count(&self) -> usize {
+        if self.each { self.pieces.len() } else { usize::from(!self.pieces.is_empty()) }
+    }
+
+    /// Finds out how many tokens each image and audio needs.
+    pub(super) fn measure_media(&mut self, chunks: &[Bytes]) {
+        let mut body = ChunkReader::new(chunks);
+        for piece in &mut self.pieces {
+            let PieceForm::Medium(medium) = &mut piece.form else { continue };
+            match medium {
+                Medium::Image { tokens } => {
+                    *tokens = media::image_tokens(&mut body, piece.span).unwrap_or(*tokens);
+                }
+                Medium::Audio { tokens } => {
+                    *tokens = media::audio_tokens(&mut body, piece.span).unwrap_or(*tokens);
+                }
+                Medium::Video => {}
+            }
+        }
+    }
+
+    /// Whether there are images, video or audio.
+    pub fn have_media(&self) -> bool {
+        self.pieces.iter().any(|piece| matches!(piece.form, PieceForm::Medium(_)))
+    }
+
+    /// The length of all prompts in tokens, estimated from their text.
+    pub fn tokens(&self) -> u32 {
+        let bytes: u64 = self.pieces.iter().map(TextPiece::bytes).sum();
+        u32::try_from(bytes.div_ceil(TOKEN_BYTES)).unwrap_or(u32::MAX)
+    }
+
+    /// Passes the canonical text to `sink`, in order and in pieces of any size, each with where it
+    /// comes from. `chunks` are those that were fed to the scanner. When `sink` breaks, the rest of
+    /// that prompt is skipped; an empty prompt has no pieces.
+    ///
+    /// Reading allocates nothing, and copies text only for escapes, white space and token ids.
+    pub fn read(
+        &self,
+        chunks: &[Bytes],
+        mut sink: impl FnMut(PieceSource, &[u8]) -> ControlFlow<()>,
+    ) {
+        let mut body = ChunkReader::new(chunks);
+        for (number, piece) in self.pieces.iter().enumerate() {
+            let prompt = if self.each { number } else { 0 };
+            let source = PieceSource { prompt, is_text: piece.is_text() };
+            let enough = piece.read(&mut body, &mut |bytes| sink(source, bytes));
+            if enough.is_break() && !self.each {
+                break;
+            }
         }
     }
 }

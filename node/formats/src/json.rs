@@ -5,23 +5,16 @@
 //! container, at most [`DEPTH_MAX`] of them, and [`SHORT_BYTES_MAX`] bytes of a token that was cut
 //! by the end of a chunk. Long literals take no memory.
 
-mod containers;
-mod cut;
-mod error;
 mod number;
 pub(super) mod special;
-mod text;
-mod word;
 
-use containers::Containers;
-use cut::ShortToken;
+use std::fmt;
+
+use smallvec::SmallVec;
+
+use self::number::{Digits, Magnitude};
 
 pub(super) use number::whole;
-use number::{Digits, Magnitude};
-use text::Letter;
-use word::Word;
-
-pub use error::SyntaxError;
 
 /// Most open containers; one more is an error, as in Go.
 const DEPTH_MAX: usize = 10_000;
@@ -241,11 +234,11 @@ impl Lexer {
             b'{' => self.open(TokenKind::ObjectStart, at).map(Some),
             b'[' => self.open(TokenKind::ArrayStart, at).map(Some),
             b'-' | b'0'..=b'9' => self.begin_number(byte, chunk, at),
-            b't' => self.begin_word(&word::TRUE, chunk, at),
-            b'f' => self.begin_word(&word::FALSE, chunk, at),
-            b'n' => self.begin_word(&word::NULL, chunk, at),
-            b'N' => self.begin_word(&word::NAN, chunk, at),
-            b'I' => self.begin_word(&word::INFINITY, chunk, at),
+            b't' => self.begin_word(&TRUE, chunk, at),
+            b'f' => self.begin_word(&FALSE, chunk, at),
+            b'n' => self.begin_word(&NULL, chunk, at),
+            b'N' => self.begin_word(&NAN, chunk, at),
+            b'I' => self.begin_word(&INFINITY, chunk, at),
             _ => Err(SyntaxError::Invalid { byte, context: Gap::Value.expects(false) }),
         }
     }
@@ -279,6 +272,106 @@ impl Lexer {
     fn after_value(&self) -> State {
         State::Between(if self.open.is_empty() { Gap::End } else { Gap::AfterValue })
     }
+
+    /// Starts a text at its opening quote.
+    #[inline]
+    fn begin_text(
+        &mut self,
+        chunk: &[u8],
+        at: &mut usize,
+        is_key: bool,
+    ) -> Result<Option<Token>, SyntaxError> {
+        *at += 1;
+        self.start = self.offset(*at);
+        self.key = is_key;
+        self.escaped = false;
+        self.cut.reset();
+        self.text(Letter::Plain, chunk, at)
+    }
+
+    #[inline]
+    fn text(
+        &mut self,
+        mut letter: Letter,
+        chunk: &[u8],
+        at: &mut usize,
+    ) -> Result<Option<Token>, SyntaxError> {
+        loop {
+            if letter == Letter::Plain {
+                *at = special::find(chunk, *at);
+            }
+            let Some(&byte) = chunk.get(*at) else { break };
+            letter = match (letter, byte) {
+                (Letter::Plain, b'"') => return Ok(Some(self.end_text(chunk, at))),
+                (Letter::Plain, b'\\') => {
+                    self.escaped = true;
+                    Letter::Escape
+                }
+                (Letter::Escape, b'n' | b'"' | b'\\' | b't' | b'/' | b'r' | b'b' | b'f') => {
+                    Letter::Plain
+                }
+                (Letter::Escape, b'u') => Letter::Hex { missing: 4 },
+                (Letter::Hex { missing }, b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
+                    if missing == 1 { Letter::Plain } else { Letter::Hex { missing: missing - 1 } }
+                }
+                _ => return Err(SyntaxError::Invalid { byte, context: letter.expects() }),
+            };
+            *at += 1;
+        }
+        self.state = State::Text(letter);
+        Ok(None)
+    }
+
+    #[inline]
+    fn end_text(&mut self, chunk: &[u8], at: &mut usize) -> Token {
+        let span = BodySpan { start: self.start, end: self.offset(*at) };
+        if self.start < self.base {
+            self.cut.keep(chunk.get(..*at).unwrap_or_default(), self.start, self.base);
+        }
+        *at += 1;
+        if self.key {
+            self.state = State::Between(Gap::Colon);
+            return Token { kind: TokenKind::Key, span };
+        }
+        self.state = self.after_value();
+        Token { kind: TokenKind::String { escaped: self.escaped }, span }
+    }
+
+    /// Starts a word at its first letter.
+    fn begin_word(
+        &mut self,
+        word: &'static Word,
+        chunk: &[u8],
+        at: &mut usize,
+    ) -> Result<Option<Token>, SyntaxError> {
+        self.start = self.offset(*at);
+        *at += 1;
+        self.word(word, 1, chunk, at)
+    }
+
+    fn word(
+        &mut self,
+        word: &'static Word,
+        seen: usize,
+        chunk: &[u8],
+        at: &mut usize,
+    ) -> Result<Option<Token>, SyntaxError> {
+        let mut letters = word.letters.get(seen..).unwrap_or_default();
+        while let [(letter, context), rest @ ..] = letters {
+            let Some(&byte) = chunk.get(*at) else {
+                self.state = State::Word { word, seen: word.letters.len() - letters.len() };
+                return Ok(None);
+            };
+            if byte != *letter {
+                return Err(SyntaxError::Invalid { byte, context });
+            }
+            *at += 1;
+            letters = rest;
+        }
+        self.state = self.after_value();
+        let span = BodySpan { start: self.start, end: self.offset(*at) };
+        Ok(Some(Token { kind: word.kind, span }))
+    }
 }
 
 impl Gap {
@@ -292,5 +385,213 @@ impl Gap {
             Self::AfterValue => "after array element",
             Self::End => "after top-level value",
         }
+    }
+}
+
+/// What the next byte of a text is part of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Letter {
+    Plain,
+    /// What follows a backslash.
+    Escape,
+    /// Digits of `\u` to come.
+    Hex {
+        missing: u8,
+    },
+}
+
+impl Letter {
+    /// Go's error text for a byte that is not allowed here.
+    fn expects(self) -> &'static str {
+        match self {
+            Self::Plain => "in string literal",
+            Self::Escape => "in string escape code",
+            Self::Hex { .. } => "in \\u hexadecimal character escape",
+        }
+    }
+}
+
+/// `true`, `false` or `null`, or what Python reads and writes besides: `NaN` and `Infinity`. It has
+/// Go's error text for each letter.
+#[derive(Debug)]
+struct Word {
+    kind: TokenKind,
+    letters: &'static [(u8, &'static str)],
+}
+
+static TRUE: Word = Word {
+    kind: TokenKind::True,
+    letters: &[
+        (b't', ""),
+        (b'r', "in literal true (expecting 'r')"),
+        (b'u', "in literal true (expecting 'u')"),
+        (b'e', "in literal true (expecting 'e')"),
+    ],
+};
+
+static FALSE: Word = Word {
+    kind: TokenKind::False,
+    letters: &[
+        (b'f', ""),
+        (b'a', "in literal false (expecting 'a')"),
+        (b'l', "in literal false (expecting 'l')"),
+        (b's', "in literal false (expecting 's')"),
+        (b'e', "in literal false (expecting 'e')"),
+    ],
+};
+
+static NULL: Word = Word {
+    kind: TokenKind::Null,
+    letters: &[
+        (b'n', ""),
+        (b'u', "in literal null (expecting 'u')"),
+        (b'l', "in literal null (expecting 'l')"),
+        (b'l', "in literal null (expecting 'l')"),
+    ],
+};
+
+static NAN: Word = Word {
+    kind: TokenKind::Number(JsonNumber::Other),
+    letters: &[(b'N', ""), (b'a', "in literal NaN"), (b'N', "in literal NaN")],
+};
+
+static INFINITY: Word = Word {
+    kind: TokenKind::Number(JsonNumber::Other),
+    letters: &[
+        (b'I', ""),
+        (b'n', "in literal Infinity"),
+        (b'f', "in literal Infinity"),
+        (b'i', "in literal Infinity"),
+        (b'n', "in literal Infinity"),
+        (b'i', "in literal Infinity"),
+        (b't', "in literal Infinity"),
+        (b'y', "in literal Infinity"),
+    ],
+};
+
+/// The open objects and arrays, outermost first, with one bit for each.
+#[derive(Debug, Default)]
+struct Containers {
+    /// Bit `n` is set if the container at depth `n` is an object.
+    objects: SmallVec<[u64; 2]>,
+    depth: usize,
+    innermost_is_object: bool,
+}
+
+impl Containers {
+    /// Opens a container; returns false if there are too many.
+    #[inline]
+    fn push(&mut self, is_object: bool) -> bool {
+        if DEPTH_MAX <= self.depth {
+            return false;
+        }
+        let (word, bit) = (self.depth / 64, self.depth % 64);
+        if self.objects.len() <= word {
+            self.objects.push(0);
+        }
+        if let Some(word) = self.objects.get_mut(word) {
+            *word = *word & !(1 << bit) | u64::from(is_object) << bit;
+        }
+        self.depth += 1;
+        self.innermost_is_object = is_object;
+        true
+    }
+
+    /// Closes the innermost.
+    #[inline]
+    fn pop(&mut self) {
+        self.depth = self.depth.saturating_sub(1);
+        self.innermost_is_object = self.depth.checked_sub(1).is_some_and(|innermost| {
+            self.objects.get(innermost / 64).is_some_and(|word| word >> (innermost % 64) & 1 == 1)
+        });
+    }
+
+    #[inline]
+    fn innermost_is_object(&self) -> bool {
+        self.innermost_is_object
+    }
+
+    #[inline]
+    fn is_empty(&self) -> bool {
+        self.depth == 0
+    }
+}
+
+/// At most the first [`SHORT_BYTES_MAX`] bytes of a token that the end of a chunk has cut.
+#[derive(Debug)]
+struct ShortToken {
+    bytes: [u8; SHORT_BYTES_MAX],
+    length: usize,
+}
+
+impl Default for ShortToken {
+    fn default() -> Self {
+        Self { bytes: [0; SHORT_BYTES_MAX], length: 0 }
+    }
+}
+
+impl ShortToken {
+    /// Drops the last token. Call it where a token begins.
+    fn reset(&mut self) {
+        self.length = 0;
+    }
+
+    /// Keeps the part in `chunk`, which begins at `base`, of the token that begins at `start`.
+    fn keep(&mut self, chunk: &[u8], start: u64, base: u64) {
+        let skip = usize::try_from(start.saturating_sub(base)).unwrap_or(usize::MAX);
+        let bytes = chunk.get(skip..).unwrap_or_default();
+        let free = self.bytes.get_mut(self.length..).unwrap_or_default();
+        let count = free.len().min(bytes.len());
+        if let (Some(free), Some(bytes)) = (free.get_mut(..count), bytes.get(..count)) {
+            free.copy_from_slice(bytes);
+            self.length += count;
+        }
+    }
+
+    /// The first `length` bytes, if so many were kept.
+    fn get(&self, length: usize) -> Option<&[u8]> {
+        if length <= self.length { self.bytes.get(..length) } else { None }
+    }
+}
+
+/// Why a body is not JSON, in the texts of Go's decoder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyntaxError {
+    Invalid { byte: u8, context: &'static str },
+    UnexpectedEnd,
+}
+
+impl fmt::Display for SyntaxError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Invalid { byte, context } => {
+                f.write_str("invalid character ")?;
+                quote(byte, f)?;
+                write!(f, " {context}")
+            }
+            Self::UnexpectedEnd => f.write_str("unexpected end of JSON input"),
+        }
+    }
+}
+
+impl std::error::Error for SyntaxError {}
+
+/// Writes a byte as Go quotes the character of that number: bytes beyond ASCII come out as the
+/// Latin-1 letters of their value, whatever the text's encoding.
+fn quote(byte: u8, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match byte {
+        b'\'' => f.write_str(r"'\''"),
+        b'\\' => f.write_str(r"'\\'"),
+        0x07 => f.write_str(r"'\a'"),
+        0x08 => f.write_str(r"'\b'"),
+        0x0c => f.write_str(r"'\f'"),
+        b'\n' => f.write_str(r"'\n'"),
+        b'\r' => f.write_str(r"'\r'"),
+        b'\t' => f.write_str(r"'\t'"),
+        0x0b => f.write_str(r"'\v'"),
+        0x00..=0x1f | 0x7f => write!(f, r"'\x{byte:02x}'"),
+        // The control characters, the no-break space and the soft hyphen are not printable to Go.
+        0x80..=0xa0 | 0xad => write!(f, r"'\u{byte:04x}'"),
+        _ => write!(f, "'{}'", char::from(byte)),
     }
 }

@@ -11,9 +11,6 @@ mod form;
 mod gather;
 mod grpc;
 mod model;
-mod refusal;
-mod vertex;
-mod vllm_inference;
 
 use std::ops::ControlFlow;
 
@@ -25,14 +22,14 @@ use self::{
     gather::{Findings, Gatherer},
     model::ModelPlace,
 };
-
-pub use self::{body_encoding::BodyEncoding, model::Model, refusal::BodyRefusal};
-use super::{
+use crate::{
     Api, Prompts,
     body::ChunkReader,
     canonical::unescape::Unescaper,
     json::{BodySpan, JsonNumber, Lexer, SyntaxError, TokenKind},
 };
+
+pub use {body_encoding::BodyEncoding, model::Model};
 
 /// How much of a body in another charset is searched for its model. That is done at once, while other requests wait.
 const SEARCHED_BYTES_MAX: usize = 2 << 20;
@@ -144,11 +141,11 @@ impl Scanner {
                     grpc_request(chunks).unwrap_or_else(|| unread(Unread::Syntax))
                 }
                 _ if api == Api::VllmInference => {
-                    vllm_inference::read(chunks).unwrap_or_else(|| unread(Unread::Syntax))
+                    grpc::read_frontend(chunks).unwrap_or_else(|| unread(Unread::Syntax))
                 }
                 _ if let Some(inner) = api.of_vertex() => {
                     let read =
-                        vertex::read(inner, chunks).map(|read| ScannedRequest { api, ..read });
+                        grpc::read_vertex(inner, chunks).map(|read| ScannedRequest { api, ..read });
                     read.unwrap_or_else(|| unread(Unread::Syntax))
                 }
                 _ if api == Api::Passthrough => unread(Unread::Path),
@@ -224,7 +221,7 @@ impl Scanner {
 }
 
 fn grpc_request(chunks: &[Bytes]) -> Option<ScannedRequest> {
-    let grpc::GrpcRequest { pieces, stream } = grpc::read(chunks)?;
+    let grpc::GrpcRequest { pieces, stream } = grpc::read_engine(chunks)?;
     let unread = pieces.is_empty().then_some(Unread::Prompt);
     let prompts = Prompts { pieces, each: false };
     Some(ScannedRequest { api: Api::VllmGrpc, stream, prompts, unread, ..Default::default() })
@@ -274,6 +271,27 @@ fn decode(body: &mut ChunkReader<'_>, span: BodySpan) -> String {
         decoded.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
     }
     decoded
+}
+
+/// Why a request was refused, in the texts of llm-d-router.
+/// The status is 400 and the code `BadRequest`, always.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BodyRefusal {
+    #[error("error unmarshaling request bodyMap: {_0}")]
+    Syntax(SyntaxError),
+    #[error(
+        "error unmarshaling request bodyMap: json: cannot unmarshal {found} into Go value of type \
+         map[string]interface {{}}"
+    )]
+    NotAnObject { found: &'static str },
+    /// A number beyond the range of an `f64`. Long literals are cut.
+    #[error(
+        "error unmarshaling request bodyMap: json: cannot unmarshal number {literal} into Go value \
+         of type float64"
+    )]
+    NumberTooLarge { literal: String },
+    #[error("{}", api.refusal().unwrap_or_default())]
+    Payload { api: Api },
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Errors by scope: of one send, of a stream, of the connection.
+//! Errors by scope: of one send, of a stream, of the connection; and gRPC's status codes.
 
 use std::fmt;
 
-use super::{hpack::HpackError, status::Status, stream_id::StreamId};
+use crate::{hpack::HpackError, stream_id::StreamId};
 
 /// An error code of HTTP/2 (RFC 9113 section 7). Any number can arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -229,4 +229,26 @@ pub enum SendError {
          other messages take all that there is"
     )]
     NoRoom { stream: StreamId, bytes: usize },
+}
+
+/// A gRPC status code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Status {
+    Ok = 0,
+    Cancelled = 1,
+    Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    NotFound = 5,
+    AlreadyExists = 6,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    Aborted = 10,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    DataLoss = 15,
+    Unauthenticated = 16,
 }

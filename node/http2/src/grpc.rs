@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 
-use super::{error::StreamFault, status::Status};
-use crate::budget::BudgetShare;
+use crate::{
+    budget::BudgetShare,
+    error::{Status, StreamFault},
+};
 
 /// The length of the prefix of a message: flag and message length.
 pub(crate) const PREFIX_BYTES: usize = 5;

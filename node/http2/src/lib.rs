@@ -28,9 +28,7 @@ pub use head::RequestHead;
 
 mod grpc;
 
-mod status;
-
-pub use status::Status;
+pub use error::{ConnectionError, ErrorCode, SendError, Status, StreamFault};
 
 mod outbound;
 
@@ -46,10 +44,6 @@ mod limits;
 
 pub use limits::Limits;
 
-mod flood;
-
 mod error;
-
-pub use error::{ConnectionError, ErrorCode, SendError, StreamFault};
 
 pub mod budget;

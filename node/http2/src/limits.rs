@@ -1,4 +1,8 @@
-//! The resource limits of one connection.
+//! The limits of one connection, and the counts that enforce those on rates.
+
+use std::time::{Duration, Instant};
+
+use crate::error::ConnectionError;
 
 /// Limits of one connection. A value that the protocol does not allow is replaced by the nearest
 /// that it does.
@@ -77,5 +81,49 @@ impl Limits {
         self.frame_bytes_max =
             self.frame_bytes_max.clamp(*FRAME_BYTES_MAX.start(), *FRAME_BYTES_MAX.end());
         self
+    }
+}
+
+const WINDOW: Duration = Duration::from_secs(1);
+
+/// Counts the events of the current second that are normal in small numbers and an attack in
+/// large ones.
+#[derive(Debug, Default)]
+pub(crate) struct Flood {
+    since: Option<Instant>,
+    resets: u32,
+    idle_frames: u32,
+}
+
+impl Flood {
+    /// Starts new counts if the last ones are a second old.
+    pub(crate) fn at(&mut self, now: Instant) {
+        let fresh = self.since.is_some_and(|since| now.saturating_duration_since(since) < WINDOW);
+        if !fresh {
+            *self = Self { since: Some(now), resets: 0, idle_frames: 0 };
+        }
+    }
+
+    /// Counts a stream that the client made end before it was answered.
+    pub(crate) fn reset(&mut self) {
+        self.resets = self.resets.saturating_add(1);
+    }
+
+    /// Counts `weight` idle frames, which make no progress.
+    pub(crate) fn idle(&mut self, weight: u32) {
+        self.idle_frames = self.idle_frames.saturating_add(weight);
+    }
+
+    pub(crate) fn check(&self, limits: &Limits) -> Result<(), ConnectionError> {
+        let counts = [
+            (self.resets, limits.resets_per_second_max, "unanswered streams ended"),
+            (self.idle_frames, limits.idle_frames_per_second_max, "idle frames"),
+        ];
+        for (count, count_max, what) in counts {
+            if count_max < count {
+                return Err(ConnectionError::Flood { what, count_max });
+            }
+        }
+        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{BodySpan, JsonNumber, Lexer, State, SyntaxError, Token, TokenKind, word::INFINITY};
+use super::{BodySpan, INFINITY, JsonNumber, Lexer, State, SyntaxError, Token, TokenKind};
 
 /// What the next byte of a number may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

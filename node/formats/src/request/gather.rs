@@ -1,25 +1,18 @@
 //! Collects what a pick needs from the tokens of a body, in whatever order its keys are.
 
-mod anthropic;
 mod chat;
 mod findings;
-mod interest;
-mod pieces;
 mod prompt;
-mod values;
 
 pub(super) use findings::Findings;
 use smallvec::SmallVec;
 
 use self::{
-    anthropic::SystemPrompt,
-    chat::Chat,
-    interest::{Interest, JsonContainer, KeptValue},
-    pieces::PromptPieces,
+    chat::{Chat, SystemPrompt},
     prompt::PromptList,
 };
 use crate::{
-    Api,
+    Api, PIECES_MAX,
     canonical::{FixedText, Medium, TextPiece},
     json::{BodySpan, JsonNumber, Token, TokenKind},
     names::{JsonKey, Name},
@@ -380,4 +373,95 @@ impl Gatherer {
 fn enter_object(token: Token, container: JsonContainer) -> Interest {
     let is_object = token.kind == TokenKind::ObjectStart;
     if is_object { Interest::Enter(container) } else { Interest::None }
+}
+
+/// A container whose contents are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum JsonContainer {
+    Root,
+    StreamOptions,
+    /// The array of a completion's prompts or token ids.
+    Prompt,
+    /// An array of token ids within [`JsonContainer::Prompt`].
+    PromptIds,
+    Messages,
+    Message,
+    Parts,
+    Part,
+    /// The object with the URL or data of a part's image, video or audio.
+    Medium(Name),
+    /// The calls of tools in a message, one of them, and what it calls.
+    Calls,
+    Call,
+    CalledFunction,
+    /// How much a response is to be thought about.
+    Reasoning,
+    /// The blocks of a system prompt, and one of them.
+    System,
+    SystemBlock,
+    /// The blocks of an Anthropic message, and one of them.
+    Blocks,
+    Block,
+    /// The object with the URL or data of a block's image or document.
+    Source,
+    /// What vLLM knows of the images among token ids, and their hashes.
+    Features,
+    MediaHashes,
+    /// Images beside a text.
+    Media,
+}
+
+/// What to do with a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Interest {
+    /// Ignore it, with its contents.
+    None,
+    /// Read the contents of this container.
+    Enter(JsonContainer),
+    /// Keep its span.
+    Keep(KeptValue),
+}
+
+/// Values that are kept as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum KeptValue {
+    Model,
+    /// What comes first in the canonical text, wherever it is in the body: tools, a query.
+    Preface,
+    Input,
+    /// An argument of the template, by this label.
+    Template(FixedText),
+    /// A part of the prompt where it stands.
+    Block,
+    /// A prompt that is an object, unless it is empty.
+    Prompt,
+    /// An object in a list of prompts, which is kept with the list. It must not be empty.
+    PromptElement,
+    /// The arguments of a tool that is called.
+    Arguments,
+    /// An image beside a text.
+    Medium,
+}
+
+/// The pieces of the prompt, in order.
+#[derive(Debug, Default)]
+struct PromptPieces {
+    kept: Vec<TextPiece>,
+    /// A piece was dropped, so later ones are dropped too: a text with a gap would match nothing.
+    is_full: bool,
+}
+
+impl PromptPieces {
+    /// Adds a piece, unless there are, or were, [`PIECES_MAX`].
+    fn push(&mut self, piece: TextPiece) {
+        self.is_full |= PIECES_MAX <= self.kept.len();
+        if !self.is_full {
+            self.kept.push(piece);
+        }
+    }
+
+    fn clear(&mut self) {
+        self.kept.clear();
+        self.is_full = false;
+    }
 }

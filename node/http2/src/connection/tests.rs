@@ -7,14 +7,11 @@ mod flow;
 mod requests;
 mod splits;
 
-use super::{
-    super::{
-        error::SendError,
-        frame::{FrameHead, HEAD_BYTES, PREFACE, flag, kind, ping, settings, whole},
-        grpc,
-        status::Status,
-    },
-    *,
+use super::*;
+use crate::{
+    error::{SendError, Status},
+    frame::{FrameHead, HEAD_BYTES, PREFACE, flag, kind, ping, settings, whole},
+    grpc,
 };
 
 /// A client that writes frames by hand, and the server it talks to.
