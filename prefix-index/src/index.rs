@@ -4,17 +4,11 @@ mod apply;
 
 mod hold;
 
-mod seen;
-
 mod evict;
 
 mod victims;
 
-mod withdraw;
-
 mod foresee;
-
-mod pack;
 
 mod digest;
 
@@ -40,19 +34,21 @@ use std::{
     sync::Arc,
 };
 
-pub use digest::Digest;
-use heap::{Heap, Leaves};
-pub use lookup::IndexReader;
-pub use snapshot::{Restore, RestoreError, Snapshot, SnapshotChunks};
-pub use snapshot_room::SnapshotRoom;
-use store::{HolderLink, Store};
-use victims::Victims;
-use view::RunId;
-
+use self::{
+    heap::{Heap, Leaves},
+    store::{HolderLink, PackStep, Store},
+    victims::Victims,
+    view::RunId,
+};
 use crate::{
     BlockHash, Command, Endpoint, EndpointSlot, Origin, Outcome, Parameters, Sequence, Stamp,
     sync::Ordering,
 };
+
+pub use digest::Digest;
+pub use lookup::IndexReader;
+pub use snapshot::{Restore, RestoreError, Snapshot, SnapshotChunks};
+pub use snapshot_room::SnapshotRoom;
 
 /// The size of an index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -285,6 +281,22 @@ impl Index {
         ];
         self.store.bytes() + books.iter().sum::<usize>() + slots.sum::<usize>()
     }
+
+    /// Frees memory of an index that shrank, in a bounded number of steps for each command.
+    fn pack(&mut self) {
+        let mut work = 0;
+        while work < PACK_WORK {
+            work += match self.store.pack_step() {
+                PackStep::Nothing => return,
+                PackStep::Did(work) => work,
+                PackStep::MoveRun(run) => {
+                    let to = self.store.copy_run(run);
+                    self.rename_leaves(run, to);
+                    self.store.leave_run(run, to)
+                }
+            };
+        }
+    }
 }
 
 /// Memory of a map or set of the standard library: its nodes are at worst half full.
@@ -314,3 +326,7 @@ impl Leaves for SlotLeaves<'_> {
         self.store.set_place(run, index, HolderLink::Leaf(at));
     }
 }
+
+/// The packing work of one command: visiting an item counts one, moving it counts more. Tests use
+/// smaller steps, so that more commands run between them.
+const PACK_WORK: usize = if cfg!(any(loom, feature = "tiny-chunks")) { 1 } else { 512 };

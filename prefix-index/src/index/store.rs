@@ -9,10 +9,6 @@ mod blocks;
 
 mod reshape;
 
-mod walk;
-
-mod warm;
-
 mod pack;
 
 use std::{ops::RangeBounds, sync::Arc};

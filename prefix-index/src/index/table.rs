@@ -14,15 +14,11 @@ mod line;
 
 mod arenas;
 
-mod spot;
-
 mod batch;
 
 mod writer;
 
 mod fill;
-
-mod pack;
 
 pub(super) use arenas::Arenas;
 pub(super) use batch::{READY, READY_SHORT, warm_names};

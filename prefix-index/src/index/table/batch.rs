@@ -5,10 +5,13 @@
 use std::hint::black_box;
 
 use super::{
-    ArenaView, Arenas, BlockPosition, HashHome, LineMatch, TableWriter,
-    spot::{Spot, warm},
+    ArenaView, Arenas, BlockPosition, HashHome, LineMatch, OVERFLOWED, TableLine, TableWriter,
+    writer::{MERGE_EVERY, SPLIT_ABOVE},
 };
-use crate::BlockHash;
+use crate::{
+    BlockHash,
+    index::view::{SEGMENT_LINES, Segment},
+};
 
 /// The number of blocks that are looked up, added or removed together.
 pub(in crate::index) const READY: usize = 32;
@@ -55,6 +58,23 @@ impl ArenaView {
             }
         }
         found
+    }
+
+    /// The places of the first `NAMES` of these names. Their lines are in the cache when this
+    /// returns.
+    #[inline]
+    fn spots<const NAMES: usize>(
+        &self,
+        names: impl Iterator<Item = BlockHash>,
+    ) -> [Spot<'_>; NAMES] {
+        let mut spots = [Spot::default(); NAMES];
+        for (name, spot) in names.zip(&mut spots) {
+            let home = HashHome::of(name);
+            let entry = self.entry_of(home);
+            *spot = Spot { home, entry, segment: self.segments.get(entry & !OVERFLOWED) };
+        }
+        warm(spots.iter().filter_map(Spot::line));
+        spots
     }
 }
 
@@ -117,4 +137,66 @@ impl TableWriter {
             otherwise(self, arenas, HashHome::of(name), position);
         }
     }
+
+    /// Adds a block to its own line, if nothing else has to change.
+    #[inline]
+    fn insert_here(&mut self, spot: &Spot<'_>, position: BlockPosition) -> bool {
+        let entries = self.entries.get_mut(spot.segment() as usize);
+        let Some((entries, line)) = entries.zip(spot.line()) else { return false };
+        let fits = *entries < SPLIT_ABOVE && line.put(spot.home, position, 0);
+        *entries += u16::from(fits);
+        fits
+    }
+
+    /// Removes a block from its own line, if nothing else has to change.
+    #[inline]
+    fn remove_here(&mut self, spot: &Spot<'_>, position: BlockPosition) -> bool {
+        let entries = self.entries.get_mut(spot.segment() as usize);
+        let Some((entries, line)) = entries.zip(spot.line()) else { return false };
+        let may_merge = *entries % MERGE_EVERY == 1;
+        if may_merge || line.is_passed() {
+            return false;
+        }
+        let Ok((at, _)) = line.find(spot.home, |found| found == position) else { return false };
+        line.take_out(at);
+        *entries -= 1;
+        true
+    }
+}
+
+/// The place of a name in the table.
+#[derive(Clone, Copy, Debug, Default)]
+struct Spot<'view> {
+    home: HashHome,
+    /// Its directory entry.
+    entry: u32,
+    segment: Option<&'view Segment>,
+}
+
+impl<'view> Spot<'view> {
+    /// True if the name may be in a further segment.
+    #[inline]
+    fn is_overflowed(&self) -> bool {
+        self.entry & OVERFLOWED != 0
+    }
+
+    fn segment(&self) -> u32 {
+        self.entry & !OVERFLOWED
+    }
+
+    #[inline]
+    fn line(&self) -> Option<&'view TableLine> {
+        self.segment?.lines.get(self.home.line())
+    }
+
+    #[inline]
+    fn next_line(&self) -> Option<&'view TableLine> {
+        self.segment?.lines.get((self.home.line() + 1) % SEGMENT_LINES)
+    }
+}
+
+/// Loads these lines in parallel.
+#[inline]
+fn warm<'view>(lines: impl Iterator<Item = &'view TableLine>) {
+    black_box(lines.fold(0, |loaded, line| loaded | line.warm()));
 }

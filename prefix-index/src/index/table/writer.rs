@@ -2,25 +2,25 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{
-    super::{
+use super::{Arenas, BlockPosition, HashHome, OVERFLOWED};
+use crate::{
+    index::{
+        pool::surplus_from,
         tree_bytes,
         view::{LINE_SLOTS, SEGMENT_LINES, TableLine, chunk_bits},
     },
-    Arenas, BlockPosition, HashHome, OVERFLOWED,
-    spot::Spot,
+    sync::{AtomicU32, Ordering},
 };
-use crate::sync::{AtomicU32, Ordering};
 
-pub(super) const SEGMENTS_IN_CHUNK: usize = 1 << chunk_bits::SEGMENTS;
+const SEGMENTS_IN_CHUNK: usize = 1 << chunk_bits::SEGMENTS;
 
 /// The writer's side of the table.
 #[derive(Debug)]
 pub(in crate::index) struct TableWriter {
-    pub(super) segments: Vec<SegmentState>,
+    segments: Vec<SegmentState>,
     /// The number of entries of each segment, apart from `segments` because it changes most often.
     pub(super) entries: Vec<u16>,
-    pub(super) free: BTreeSet<u32>,
+    free: BTreeSet<u32>,
     /// The number of segments by their number of prefix bits.
     of_depth: [u32; 33],
     /// The log of the directory's length.
@@ -28,11 +28,11 @@ pub(in crate::index) struct TableWriter {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct SegmentState {
+struct SegmentState {
     /// Bits of the prefix that all its hashes share.
-    pub(super) depth: u32,
+    depth: u32,
     /// Those bits.
-    pub(super) prefix: u32,
+    prefix: u32,
 }
 
 /// A segment with more entries is split: with fewer free slots, probes get long.
@@ -44,7 +44,7 @@ pub(super) const SPLIT_ABOVE: u16 = (SEGMENT_LINES * LINE_SLOTS * 9 / 10) as u16
 const MERGE_BELOW: u16 = SPLIT_ABOVE * 17 / 20;
 
 /// One in this many removals tries to merge, since that needs further reads.
-const MERGE_EVERY: u16 = 16;
+pub(super) const MERGE_EVERY: u16 = 16;
 
 impl TableWriter {
     pub(in crate::index) fn new() -> Self {
@@ -115,40 +115,15 @@ impl TableWriter {
         }
     }
 
-    /// Adds a block to its own line, if nothing else has to change.
-    #[inline]
-    pub(super) fn insert_here(&mut self, spot: &Spot<'_>, position: BlockPosition) -> bool {
-        let entries = self.entries.get_mut(spot.segment() as usize);
-        let Some((entries, line)) = entries.zip(spot.line()) else { return false };
-        let fits = *entries < SPLIT_ABOVE && line.put(spot.home, position, 0);
-        *entries += u16::from(fits);
-        fits
-    }
-
-    /// Removes a block from its own line, if nothing else has to change.
-    #[inline]
-    pub(super) fn remove_here(&mut self, spot: &Spot<'_>, position: BlockPosition) -> bool {
-        let entries = self.entries.get_mut(spot.segment() as usize);
-        let Some((entries, line)) = entries.zip(spot.line()) else { return false };
-        let may_merge = *entries % MERGE_EVERY == 1;
-        if may_merge || line.is_passed() {
-            return false;
-        }
-        let Ok((at, _)) = line.find(spot.home, |found| found == position) else { return false };
-        line.take_out(at);
-        *entries -= 1;
-        true
-    }
-
-    pub(super) fn entries(&self, segment: u32) -> u16 {
+    fn entries(&self, segment: u32) -> u16 {
         self.entries.get(segment as usize).copied().unwrap_or(0)
     }
 
-    pub(super) fn count(&mut self, segment: u32) -> &mut u16 {
+    fn count(&mut self, segment: u32) -> &mut u16 {
         self.entries.get_mut(segment as usize).expect("segments come from take_segment")
     }
 
-    pub(super) fn state(&self, segment: u32) -> &SegmentState {
+    fn state(&self, segment: u32) -> &SegmentState {
         self.segments.get(segment as usize).expect("segments come from take_segment")
     }
 
@@ -237,7 +212,7 @@ impl TableWriter {
     }
 
     /// The directory entry for the hashes with this prefix.
-    pub(super) fn entry(&self, arenas: &Arenas, depth: u32, prefix: u32) -> u32 {
+    fn entry(&self, arenas: &Arenas, depth: u32, prefix: u32) -> u32 {
         let first = (prefix as usize) << (self.bits - depth);
         arenas.view.directory.get(first).map_or(0, |entry| entry.load(Ordering::Relaxed))
     }
@@ -261,7 +236,7 @@ impl TableWriter {
     }
 
     /// Sets the directory entries of a segment's prefix.
-    pub(super) fn point(&self, arenas: &Arenas, segment: u32, flag: u32) {
+    fn point(&self, arenas: &Arenas, segment: u32, flag: u32) {
         let SegmentState { depth, prefix } = *self.state(segment);
         let span = 1usize << (self.bits - depth);
         let first = (prefix as usize) << (self.bits - depth);
@@ -339,7 +314,7 @@ impl TableWriter {
         segment
     }
 
-    pub(super) fn give_back(&mut self, arenas: &mut Arenas, segment: u32) {
+    fn give_back(&mut self, arenas: &mut Arenas, segment: u32) {
         let depth = self.state(segment).depth;
         if let Some(count) = self.of_depth.get_mut(depth as usize) {
             *count -= 1;
@@ -382,9 +357,49 @@ impl TableWriter {
         arenas.end_move();
         self.give_back(arenas, dropped);
     }
+
+    /// Moves the last segment to a lower number if many are free, so that the last chunk of segments
+    /// can be freed. Returns false if there is nothing to do.
+    pub(in crate::index) fn pack(&mut self, arenas: &mut Arenas) -> bool {
+        let (all, free) = (self.segments.len(), self.free.len());
+        if surplus_from(all / SEGMENTS_IN_CHUNK, all - free, chunk_bits::SEGMENTS).is_none() {
+            return false;
+        }
+        let Some(last) = self.last_used() else { return false };
+        let state = self.state(last).clone();
+        // A segment that has overflowed, or is the overflow of another, has more references.
+        let entry = self.entry(arenas, state.depth, state.prefix);
+        if entry != last || entry & OVERFLOWED != 0 || overflow(arenas, last) != 0 {
+            return false;
+        }
+        let to = self.take_segment(arenas, state.depth, state.prefix);
+        for (line, copy) in arenas.segment(last).lines.iter().zip(&arenas.segment(to).lines) {
+            copy.copy_from(line);
+        }
+        let entries = self.entries(last);
+        *self.count(to) = entries;
+        arenas.begin_move();
+        self.point(arenas, to, 0);
+        arenas.end_move();
+        self.give_back(arenas, last);
+        true
+    }
+
+    /// The highest number in use.
+    fn last_used(&self) -> Option<u32> {
+        let mut last = u32::try_from(self.segments.len()).ok()?.checked_sub(1)?;
+        for &free in self.free.iter().rev() {
+            if free != last {
+                break;
+            }
+            last = last.checked_sub(1)?;
+        }
+        // Number zero is never used.
+        (last != 0).then_some(last)
+    }
 }
 
-pub(super) fn overflow(arenas: &Arenas, segment: u32) -> u32 {
+fn overflow(arenas: &Arenas, segment: u32) -> u32 {
     arenas.overflow(segment).load(Ordering::Relaxed)
 }
 
