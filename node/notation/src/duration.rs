@@ -77,14 +77,8 @@ pub fn duration_to_text(duration: Duration) -> String {
     }
     let mut rest = duration.as_nanos();
     let mut text = String::new();
-    for (unit, unit_ns) in [
-        ("h", 3_600_000_000_000),
-        ("m", 60_000_000_000),
-        ("s", 1_000_000_000),
-        ("ms", 1_000_000),
-        ("us", 1_000),
-        ("ns", 1),
-    ] {
+    for (unit, unit_ns) in UNITS.into_iter().rev().filter(|(unit, _)| unit.is_ascii()) {
+        let unit_ns = u128::from(unit_ns);
         let count = rest / unit_ns;
         if 0 < count {
             text.push_str(&count.to_string());

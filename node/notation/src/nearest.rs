@@ -26,7 +26,7 @@ pub fn nearest<'a>(written: &str, known: impl IntoIterator<Item = &'a str>) -> O
     (distance * 3 <= longer || shares_start).then_some(word)
 }
 
-/// So many differences are typing errors.
+/// Up to this many differences count as typing errors.
 const TYPING_ERRORS_MAX: usize = 2;
 
 /// The words of a name: `maxPrefixBlocks` and `max-prefix-blocks` have the same.

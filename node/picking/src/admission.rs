@@ -10,18 +10,18 @@ pub trait SaturationDetector: Send + Sync + fmt::Debug {
     /// candidates it is 1.
     fn saturation(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> f64;
 
-    /// How many requests `candidates` can take, and have. Requests that have to wait go by it.
+    /// How many requests `candidates` can take, and have. Flow control releases requests by it.
     fn room(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> PoolRoom;
 
     /// Whether the load includes requests of pickers that this one does not hear.
     fn sees_all_requests(&self) -> bool;
 
-    /// The age from which on a load is unknown to it; `None` if that is as for picks.
+    /// The age at which it treats a load as unknown; `None` for the same age as picks.
     fn load_age_max(&self) -> Option<Duration> {
         None
     }
 
-    /// The same detector with other limits, and its filter; `None` if it does not go by them.
+    /// The same detector with other limits, and its filter; `None` if it has no such limits.
     fn with_limits(&self, _limits: &SaturationLimits) -> Option<LimitedDetector> {
         None
     }
@@ -70,7 +70,7 @@ pub fn is_below(load: f64, limit: f64) -> bool {
     load + ROUNDING_MAX < limit
 }
 
-/// Refuses requests that the operator holds for less important.
+/// Refuses requests that the operator considers less important.
 pub trait Admitter: Send + Sync + fmt::Debug {
     fn admits(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> bool;
 }
@@ -82,7 +82,7 @@ pub struct AdmissionRules {
     pub admitters: Vec<Named<dyn Admitter>>,
 }
 
-/// The saturation from which on a pool is full.
+/// The saturation at which a pool is full.
 pub const SATURATED: f64 = 1.0;
 
 impl AdmissionRules {

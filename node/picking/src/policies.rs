@@ -44,7 +44,7 @@ impl Rewrite {
         (!targets.is_empty()).then_some(Self { name, targets, weight_sum })
     }
 
-    /// The model that serves a request. `draw` answers with a random number below the one given.
+    /// The model that serves a request. `draw` returns a random number below the one given.
     fn choose(&self, draw: impl FnOnce(u64) -> u64) -> Option<&str> {
         let [first, rest @ ..] = self.targets.as_slice() else { return None };
         if rest.is_empty() {
@@ -81,7 +81,7 @@ impl Policies {
         self.unlisted_priority = unlisted;
     }
 
-    /// Has requests for `model`, or for every model without a rewrite of its own, served by another. The first of
+    /// Rewrites requests for `model`, or for every model without a rewrite of its own. The first of
     /// several for one model counts.
     pub fn add_rewrite(&mut self, model: Option<String>, rewrite: Rewrite) {
         match model {
@@ -98,7 +98,7 @@ impl Policies {
         self.model_priorities.get(model).copied().unwrap_or(self.unlisted_priority)
     }
 
-    /// Which model serves requests for `model`, and what says so. `draw` answers with a random number below the one
+    /// Which model serves requests for `model`, and what says so. `draw` returns a random number below the one
     /// given.
     pub fn rewrite(&self, model: &str, draw: impl FnOnce(u64) -> u64) -> Option<(&str, &str)> {
         let rewrite = self.rewrites.get(model).or(self.rewrite_of_others.as_ref())?;

@@ -90,13 +90,6 @@ pub enum ConfigVersion {
     GatewayApiExtension,
 }
 
-impl ConfigVersion {
-    /// Whether releases that read this version ignored parameters that they did not know.
-    fn ignores_unknown(self) -> bool {
-        self == Self::GatewayApiExtension
-    }
-}
-
 /// A plugin, built from its parameters.
 #[derive(Clone, Debug, Default)]
 pub struct Plugin {
@@ -126,7 +119,7 @@ pub enum PluginRole {
     /// Reads the prefix index, by the matches of the named producer or of any.
     PrefixReader(Option<String>),
     PrefixProducer(PrefixProducer),
-    /// Goes by the requests under way, whose ends are seen in their responses.
+    /// Uses the counts of requests under way, so their responses have to be observed.
     UnderWayReader,
     /// A producer of another picker, for which the index here stands in.
     PrefixStandIn,
@@ -154,6 +147,20 @@ pub enum PluginRole {
     /// Adds the endpoint that served, as Envoy reports it, to the response.
     ServedVerifier,
     UsageReport(UsageReport),
+}
+
+impl PluginRole {
+    pub fn filter(filter: impl Filter + 'static) -> Self {
+        Self::Filter(Arc::new(filter))
+    }
+
+    pub fn scorer(scorer: impl Scorer + 'static) -> Self {
+        Self::Scorer(Arc::new(scorer))
+    }
+
+    pub fn picker(picker: impl Picker + 'static) -> Self {
+        Self::Picker(Arc::new(picker))
+    }
 }
 
 impl From<PluginRole> for Plugin {
@@ -207,13 +214,15 @@ pub enum Build {
 }
 
 impl Build {
-    /// Builds the plugin. Unknown parameters are a fault, except in the oldest version.
+    /// Builds the plugin. Unknown parameters are a fault, except in the oldest version, whose
+    /// releases ignored them.
     pub fn build(
         self,
         mut parameters: Mapping<'_>,
         version: ConfigVersion,
     ) -> Result<Plugin, Fault> {
-        let ignored = parameters.collect_ignored(version.ignores_unknown());
+        let takes_unknown = version == ConfigVersion::GatewayApiExtension;
+        let ignored = parameters.collect_ignored(takes_unknown);
         let mut plugin = match self {
             Self::Plain(build) => build(),
             Self::Ignoring(build) => build(&mut parameters),
@@ -230,7 +239,7 @@ impl Build {
         };
         parameters.finish()?;
         plugin.ignored = ignored.into_vec();
-        // What is the reason for a parameter's lack of effect need not be said twice.
+        // A notice that is also the reason for an ignored parameter is given only once.
         plugin.notices.retain(|notice| plugin.ignored.iter().all(|key| key.why != *notice));
         Ok(plugin)
     }

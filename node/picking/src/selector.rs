@@ -58,11 +58,9 @@ impl LabelSelector {
         }
         for expression in fields.list("matchExpressions")? {
             let mut expression = expression.mapping()?;
-            let key = expression.text("key")?;
-            let key = expression.required("key", key, "a label's name")?.to_owned();
-            let operator = expression.text("operator")?;
+            let key = expression.required_text("key", "a label's name")?.to_owned();
             let known = "In, NotIn, Exists or DoesNotExist";
-            let operator = expression.required("operator", operator, known)?;
+            let operator = expression.required_text("operator", known)?;
             let values = expression.list("values")?;
             let values: Result<Vec<_>, _> =
                 values.iter().map(|value| value.text().map(str::to_owned)).collect();
@@ -127,16 +125,14 @@ fn requirement(text: &str) -> Option<Requirement> {
     }
     match text.split_once(char::is_whitespace) {
         None => of(text, LabelCondition::Exists),
-        Some((key, rest)) => match rest.trim_start().split_at_checked(rest.trim_start().find('(')?)
-        {
-            Some((word, values)) if word.trim() == "in" => {
-                of(key, LabelCondition::In(list(values)?))
+        Some((key, rest)) => {
+            let (operator, values) = rest.split_at_checked(rest.find('(')?)?;
+            match operator.trim() {
+                "in" => of(key, LabelCondition::In(list(values)?)),
+                "notin" => of(key, LabelCondition::NotIn(list(values)?)),
+                _ => None,
             }
-            Some((word, values)) if word.trim() == "notin" => {
-                of(key, LabelCondition::NotIn(list(values)?))
-            }
-            Some(_) | None => None,
-        },
+        }
     }
 }
 

@@ -22,7 +22,7 @@ const ARRIVALS_WINDOW_MIN: Duration = Duration::from_secs(5);
 /// Between two counts of arrivals that are kept.
 const ARRIVALS_STEP: Duration = Duration::from_secs(1);
 
-/// Answers count for about so long.
+/// Answers count for about this long.
 const ANSWERS_KEPT: Duration = Duration::from_secs(3);
 
 /// No engine writes a token faster, whatever is observed.
@@ -34,13 +34,13 @@ const ANSWER_TOKENS_MIN: f64 = 50.0;
 /// How fast the least time between two tokens is forgotten: engines may be replaced by slower ones.
 const LEAST_KEPT: Duration = Duration::from_hours(1);
 
-/// Tokens do not take more times longer than in an idle pool, whatever is observed.
+/// The slowdown against an idle pool is capped at this, whatever is observed.
 const SLOWDOWN_MAX: f64 = 20.0;
 
 /// The share of their time in which engines read counts up to this: near 1, a small error of it is a large one of the slowdown.
 const READING_SHARE_MAX: f64 = 0.8;
 
-/// An engine's own speed is known after so many seconds of reading.
+/// An engine's own speed is known after this many seconds of reading.
 const OWN_SECONDS_MIN: f64 = 2.0;
 
 /// Older seconds of reading count less from here on.
@@ -70,7 +70,8 @@ pub struct SpeedLearner {
     updated_at: Option<Instant>,
 }
 
-/// How long one engine read, and what. How long others would have is not kept: what is known of that changes.
+/// What one engine read, and how long it took. The expected time is not stored, since the fit that
+/// it comes from changes.
 #[derive(Debug)]
 struct EngineTimes {
     life: InFlight,
@@ -203,10 +204,7 @@ impl SpeedLearner {
         for engine in known {
             let slowness = engine.ratio(fitted) / median;
             let slowness = if ALIKE.contains(&slowness) { 1.0 } else { slowness };
-            #[expect(
-                clippy::cast_possible_truncation,
-                reason = "a ratio needs no more than 24 bits"
-            )]
+            #[expect(clippy::cast_possible_truncation, reason = "24 bits are enough")]
             let slowness = slowness.clamp(1.0 / SLOWNESS_MAX, SLOWNESS_MAX) as f32;
             engine.life.reading().set_slowness(slowness);
         }
@@ -268,7 +266,7 @@ impl AnswerTimes {
     }
 }
 
-/// How much still counts of what was seen so long ago.
+/// The weight that an observation still has after `elapsed`.
 fn kept(elapsed: Duration) -> f64 {
     (-elapsed.as_secs_f64() / ANSWERS_KEPT.as_secs_f64()).exp()
 }

@@ -2,23 +2,23 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use convoy_notation::document::{Fault, Mapping};
+use convoy_notation::document::{Fault, Mapping, NumberRange};
 use convoy_picking::{
     flow_control::{Fairness, Holdback, Ordering, TurnPriority, UsageLimit},
     registry::{Build, Plugin, PluginRole, PluginType},
 };
 
 pub(super) const PLUGINS: &[PluginType] = &[
-    ("global-strict-fairness-policy", Build::Plain(global_strict)),
-    ("round-robin-fairness-policy", Build::Plain(round_robin)),
+    ("global-strict-fairness-policy", Build::Plain(|| fairness(Fairness::None))),
+    ("round-robin-fairness-policy", Build::Plain(|| fairness(Fairness::RoundRobin))),
     ("program-aware-fairness", Build::Read(program_aware)),
-    ("fcfs-ordering-policy", Build::Plain(first_come)),
-    ("edf-ordering-policy", Build::Plain(earliest_deadline)),
-    ("slo-deadline-ordering-policy", Build::Plain(client_deadline)),
-    ("shortest-prompt-ordering-policy", Build::Plain(shortest_prompt)),
+    ("fcfs-ordering-policy", Build::Plain(|| ordering(Ordering::FirstCome))),
+    ("edf-ordering-policy", Build::Plain(|| ordering(Ordering::EarliestDeadline))),
+    ("slo-deadline-ordering-policy", Build::Plain(|| ordering(Ordering::ClientDeadline))),
+    ("shortest-prompt-ordering-policy", Build::Plain(|| ordering(Ordering::ShortestPrompt))),
     ("static-usage-limit-policy", Build::Read(static_limit)),
     ("priority-holdback-policy", Build::Read(holdback)),
-    ("soft-reflective-ceiling-policy", Build::Plain(reflective)),
+    ("soft-reflective-ceiling-policy", Build::Plain(|| usage_limit(UsageLimit::Reflective))),
     ("strict-band-selection-policy", Build::BuiltIn("the highest priority is always served first")),
     ("sheddable-eviction-filter", Build::BuiltIn("only requests of priorities below 0 are ended")),
     (
@@ -27,12 +27,16 @@ pub(super) const PLUGINS: &[PluginType] = &[
     ),
 ];
 
-fn global_strict() -> Plugin {
-    PluginRole::Fairness(Fairness::None).into()
+fn fairness(fairness: Fairness) -> Plugin {
+    PluginRole::Fairness(fairness).into()
 }
 
-fn round_robin() -> Plugin {
-    PluginRole::Fairness(Fairness::RoundRobin).into()
+fn ordering(ordering: Ordering) -> Plugin {
+    PluginRole::Ordering(ordering).into()
+}
+
+fn usage_limit(limit: UsageLimit) -> Plugin {
+    PluginRole::UsageLimit(limit).into()
 }
 
 /// `program-aware-fairness`
@@ -40,12 +44,8 @@ fn program_aware(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let strategy = parameters.text("strategy")?.unwrap_or("las").to_owned();
     let mut number = |key, default: f64| {
         let number = parameters.number(key)?.unwrap_or(default);
-        let is_right = (0.0..=SECONDS_MAX).contains(&number);
-        if is_right {
-            Ok(number)
-        } else {
-            Err(parameters.refuse(key, "a number from 0 to 1000000000"))
-        }
+        let number = Some(number).filter(|number| (0.0..=SECONDS_MAX).contains(number));
+        number.ok_or_else(|| parameters.refuse(key, "a number from 0 to 1000000000"))
     };
     let service_weight = number("lasWeightService", 0.8)?;
     let half_life = number("lasHalfLifeSeconds", 60.0)?;
@@ -74,29 +74,10 @@ fn program_aware(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
 /// Thirty years, which stand for ever.
 const SECONDS_MAX: f64 = 1e9;
 
-fn first_come() -> Plugin {
-    PluginRole::Ordering(Ordering::FirstCome).into()
-}
-
-fn earliest_deadline() -> Plugin {
-    PluginRole::Ordering(Ordering::EarliestDeadline).into()
-}
-
-fn client_deadline() -> Plugin {
-    PluginRole::Ordering(Ordering::ClientDeadline).into()
-}
-
-fn shortest_prompt() -> Plugin {
-    PluginRole::Ordering(Ordering::ShortestPrompt).into()
-}
-
 /// `static-usage-limit-policy`
 fn static_limit(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    let limit = parameters.number("threshold")?.unwrap_or(1.0);
-    if limit <= 0.0 {
-        return Err(parameters.refuse("threshold", "a number above 0"));
-    }
-    let mut plugin = Plugin::from(PluginRole::UsageLimit(UsageLimit::Static(limit)));
+    let limit = parameters.number_in("threshold", NumberRange::AboveZero, 1.0)?;
+    let mut plugin = usage_limit(UsageLimit::Static(limit));
     if 1.0 < limit {
         let notice = "threshold: is above 1, so requests wait only once the pool has more than it takes; 0.8 is 80 %";
         plugin.notices.push(notice.to_owned());
@@ -118,9 +99,7 @@ fn holdback(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let lowest = parameters.number("minCeiling")?;
     let highest = parameters.number("maxCeiling")?.unwrap_or(1.0);
     if domain == "explicit" {
-        return Ok(
-            PluginRole::UsageLimit(UsageLimit::Holdback(Holdback::Explicit(ceilings))).into()
-        );
+        return Ok(usage_limit(UsageLimit::Holdback(Holdback::Explicit(ceilings))));
     }
     let expected = "a share of the pool's room above 0 and below maxCeiling, such as 0.5";
     let lowest = parameters.required("minCeiling", lowest, expected)?;
@@ -135,10 +114,5 @@ fn holdback(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
         "value" => Holdback::ByValue { lowest, highest },
         _ => return Err(parameters.refuse("domain", "rank, value or explicit")),
     };
-    Ok(PluginRole::UsageLimit(UsageLimit::Holdback(holdback)).into())
-}
-
-/// `soft-reflective-ceiling-policy`
-fn reflective() -> Plugin {
-    PluginRole::UsageLimit(UsageLimit::Reflective).into()
+    Ok(usage_limit(UsageLimit::Holdback(holdback)))
 }

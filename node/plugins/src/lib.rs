@@ -1,7 +1,7 @@
 //! The plugins that a configuration can name, one file each, in a folder for each kind.
 //!
-//! A plugin's file has its type name, its constructor and its implementation. To add one, write its
-//! file, and name it in its folder's `mod.rs`: as a module, and in `PLUGINS`.
+//! A plugin's file has its constructor and its implementation. To add one, write its file, and name
+//! it in its folder's `mod.rs`: as a module, and with its type in `PLUGINS`.
 
 use convoy_picking::{registry::Registry, scheduling::Candidate};
 
@@ -25,35 +25,23 @@ pub const PLUGINS: Registry = Registry {
     deprecated: DEPRECATED,
     implied: IMPLIED,
     default_picker: pickers::max_score_picker::default_picker,
-    default_detector: admission::utilization_detector::TYPE,
+    default_detector: "utilization-detector",
 };
 
+mod admission;
 mod filters;
-
+mod flow_control;
+mod loads;
+mod parsers;
+mod pickers;
+mod producers;
+mod profiles;
+mod requests;
 mod scorers;
 
-mod pickers;
-
-mod profiles;
-
-mod producers;
-
-mod loads;
-
-mod admission;
-
-mod flow_control;
-
-mod parsers;
-
-mod requests;
-
 mod elsewhere;
-
 mod first_token;
-
 mod session;
-
 mod topology;
 
 /// A number from 0 to 1 that follows from `draw`.
@@ -63,8 +51,8 @@ fn chance(draw: u64) -> f64 {
     bits / 9_007_199_254_740_992.0
 }
 
-/// Keeps the candidates that `is_right` chooses, or all if it chooses none. Each is asked once, since loads change
-/// meanwhile.
+/// Keeps the candidates that `is_right` accepts, or all if it accepts none. It is called once for
+/// each, since loads change meanwhile.
 fn keep_if_any(candidates: &mut Vec<Candidate>, is_right: impl Fn(Candidate) -> bool) {
     let mut kept = 0;
     for position in 0..candidates.len() {
@@ -85,7 +73,7 @@ const DEPRECATED: &[(&str, &str)] = &[
     ("by-label-selector", "label-selector-filter"),
 ];
 
-/// Types of which llm-d-router's loader adds a plugin, if a configuration has none.
+/// Types that need no declaration, since llm-d-router adds a plugin of each by default.
 const IMPLIED: &[&str] = &[
     "max-score-picker",
     "single-profile-handler",

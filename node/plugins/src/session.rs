@@ -28,7 +28,7 @@ pub(crate) fn read(parameters: &mut Mapping<'_>) -> Result<SessionSettings, Faul
         id.ignore(key, "a binding ends when the index forgets it, as prompts do");
     }
     id.finish()?;
-    let profile = parameters.text("profileName")?.filter(|name| !name.is_empty());
+    let profile = parameters.name("profileName")?;
     let naming = match parameters.text("strategy")?.unwrap_or_default() {
         "" | "encoded_endpoint_header" => {
             if !sources.is_empty() {
@@ -82,7 +82,7 @@ pub(crate) fn bound(
 fn read_source(source: &Node<'_>) -> Result<SessionSource, Fault> {
     let mut source = source.mapping()?;
     let (header, attribute) = (source.text("header")?, source.text("attribute")?);
-    let producer = source.text("producer")?.filter(|name| !name.is_empty());
+    let producer = source.name("producer")?;
     let read = match (header, attribute) {
         (Some(header), None) => SessionSource::Header(header.trim().to_lowercase()),
         (None, Some(AGENT_IDENTITY)) => {

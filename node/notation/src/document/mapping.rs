@@ -27,8 +27,9 @@ impl<'a> Node<'a> {
     /// The value as a mapping. An empty document or a null is an empty mapping.
     pub fn mapping(&self) -> Result<Mapping<'a>, Fault> {
         let mapping = |entries| Mapping {
+            entries,
             ignored: self.ignored.clone(),
-            ..Mapping::new(self.path.clone(), entries)
+            ..Mapping::absent(self.path.clone())
         };
         match self.value {
             Value::Object(entries) => Ok(mapping(Some(entries))),
@@ -67,7 +68,7 @@ impl<'a> Node<'a> {
 }
 
 /// A mapping that records which keys were read. A key may differ in case from the name that is asked for.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Mapping<'a> {
     path: KeyPath,
     entries: Option<&'a Map<String, Value>>,
@@ -79,14 +80,9 @@ pub struct Mapping<'a> {
 }
 
 impl<'a> Mapping<'a> {
-    fn new(path: KeyPath, entries: Option<&'a Map<String, Value>>) -> Self {
-        let (known, read, units) = (Vec::new(), Vec::new(), Vec::new());
-        Self { path, entries, known, read, units, ignored: IgnoredKeys::default() }
-    }
-
     /// An empty mapping, for an absent key.
     pub fn absent(path: KeyPath) -> Self {
-        Self::new(path, None)
+        Self { path, ..Self::default() }
     }
 
     pub fn path(&self) -> &KeyPath {
@@ -131,36 +127,75 @@ impl<'a> Mapping<'a> {
         Some((written, value))
     }
 
+    /// What `read` makes of the value of `key`; a fault if it makes nothing of it.
+    fn value<T>(
+        &mut self,
+        key: &'static str,
+        expected: &str,
+        read: impl Fn(&Value) -> Option<T>,
+    ) -> Result<Option<T>, Fault> {
+        self.node(key).map(|node| read(node.value).ok_or_else(|| node.refuse(expected))).transpose()
+    }
+
     pub fn text(&mut self, key: &'static str) -> Result<Option<&'a str>, Fault> {
         self.node(key).map(|node| node.text()).transpose()
     }
 
+    /// A text; an empty one is the same as an absent key.
+    pub fn name(&mut self, key: &'static str) -> Result<Option<&'a str>, Fault> {
+        Ok(self.text(key)?.filter(|name| !name.is_empty()))
+    }
+
+    /// A text that must be written.
+    pub fn required_text(&mut self, key: &'static str, expected: &str) -> Result<&'a str, Fault> {
+        let text = self.text(key)?;
+        self.required(key, text, expected)
+    }
+
+    /// A text that must be written, and not be empty.
+    pub fn required_name(&mut self, key: &'static str, expected: &str) -> Result<&'a str, Fault> {
+        let name = self.name(key)?;
+        self.required(key, name, expected)
+    }
+
+    /// The texts in the list under `key`; none if the key is absent.
+    pub fn texts(&mut self, key: &'static str) -> Result<Vec<String>, Fault> {
+        self.list(key)?.iter().map(|entry| entry.text().map(str::to_owned)).collect()
+    }
+
     pub fn flag(&mut self, key: &'static str) -> Result<Option<bool>, Fault> {
-        self.node(key)
-            .map(|node| node.value.as_bool().ok_or_else(|| node.refuse("true or false")))
-            .transpose()
+        self.value(key, "true or false", Value::as_bool)
     }
 
     pub fn number(&mut self, key: &'static str) -> Result<Option<f64>, Fault> {
-        self.node(key)
-            .map(|node| node.value.as_f64().ok_or_else(|| node.refuse("a number")))
-            .transpose()
+        self.value(key, "a number", Value::as_f64)
+    }
+
+    /// A number within `range`, or `default` if the key is absent.
+    pub fn number_in(
+        &mut self,
+        key: &'static str,
+        range: NumberRange,
+        default: f64,
+    ) -> Result<f64, Fault> {
+        let number = self.number(key)?.unwrap_or(default);
+        let (is_within, expected) = match range {
+            NumberRange::FromZero => (0.0 <= number, "a number from 0 on"),
+            NumberRange::AboveZero => (0.0 < number, "a number above 0"),
+            NumberRange::ZeroToOne => ((0.0..=1.0).contains(&number), "a number from 0 to 1"),
+        };
+        if is_within { Ok(number) } else { Err(self.refuse(key, expected)) }
     }
 
     pub fn integer(&mut self, key: &'static str) -> Result<Option<i64>, Fault> {
-        self.node(key)
-            .map(|node| node.value.as_i64().ok_or_else(|| node.refuse("a whole number")))
-            .transpose()
+        self.value(key, "a whole number", Value::as_i64)
     }
 
     /// An integer of at least `least`.
     pub fn count(&mut self, key: &'static str, least: u32) -> Result<Option<u32>, Fault> {
-        let Some(node) = self.node(key) else { return Ok(None) };
-        let count = node.value.as_u64().and_then(|count| u32::try_from(count).ok());
-        match count.filter(|&count| least <= count) {
-            Some(count) => Ok(Some(count)),
-            None => Err(node.refuse(format!("a whole number from {least} to {}", u32::MAX))),
-        }
+        let expected = format!("a whole number from {least} to {}", u32::MAX);
+        let count = |value: &Value| u32::try_from(value.as_u64()?).ok();
+        self.value(key, &expected, |value| count(value).filter(|&count| least <= count))
     }
 
     /// The same for a count of `unit`, which a suggestion of the key names.
@@ -181,19 +216,13 @@ impl<'a> Mapping<'a> {
 
     /// A number that may be written as Kubernetes writes quantities, such as `10Gi` or `5k`.
     pub fn quantity(&mut self, key: &'static str) -> Result<Option<u64>, Fault> {
-        let Some(node) = self.node(key) else { return Ok(None) };
-        let quantity = node.value.as_str().map_or_else(|| node.value.as_u64(), bytes_from_text);
-        let expected = "a whole number, or one with a suffix, such as 500M or 1Gi";
-        quantity.map(Some).ok_or_else(|| node.refuse(expected))
+        let quantity = |value: &Value| value.as_str().map_or(value.as_u64(), bytes_from_text);
+        self.value(key, "a whole number, or one with a suffix, such as 500M or 1Gi", quantity)
     }
 
     pub fn port(&mut self, key: &'static str) -> Result<Option<u16>, Fault> {
-        let Some(node) = self.node(key) else { return Ok(None) };
-        let port = node.value.as_u64().and_then(|port| u16::try_from(port).ok());
-        match port.filter(|&port| port != 0) {
-            Some(port) => Ok(Some(port)),
-            None => Err(node.refuse("a port from 1 to 65535")),
-        }
+        let port = |value: &Value| u16::try_from(value.as_u64()?).ok().filter(|&port| port != 0);
+        self.value(key, "a port from 1 to 65535", port)
     }
 
     /// A duration; an empty text is the same as an absent key.
@@ -289,6 +318,14 @@ impl<'a> Mapping<'a> {
             Some(Fault { path: self.path.key(key), problem })
         })
     }
+}
+
+/// The numbers that a key may have.
+#[derive(Clone, Copy, Debug)]
+pub enum NumberRange {
+    FromZero,
+    AboveZero,
+    ZeroToOne,
 }
 
 /// Longer values are cut in messages.

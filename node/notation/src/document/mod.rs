@@ -14,7 +14,7 @@ use serde_saphyr::UserMessageFormatter;
 use crate::yaml::YamlNode;
 
 pub use fault::{DocumentFaults, DocumentProblem, Fault, IgnoredKey, IgnoredKeys, SuggestedKey};
-pub use mapping::{Mapping, Node};
+pub use mapping::{Mapping, Node, NumberRange};
 pub use path::{KeyPath, PathStep};
 
 /// A parsed document.
@@ -44,10 +44,8 @@ impl Document {
                 PathStep::Key(key) => value.get_mut(key),
                 PathStep::Entry(index) => value.get_mut(index),
             };
-            match found {
-                Some(found) => value = found,
-                None => return false,
-            }
+            let Some(found) = found else { return false };
+            value = found;
         }
         match (last, value) {
             (PathStep::Key(key), Value::Object(entries)) => entries.remove(key).is_some(),

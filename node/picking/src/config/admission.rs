@@ -9,7 +9,7 @@ use convoy_notation::{
 
 use super::{
     InvalidConfig,
-    declared::{Declared, DeclaredPlugins, wrong_type},
+    declared::{Declared, DeclaredPlugins, kind, wrong_type},
     written::{Reference, WrittenConfig, reference_only},
 };
 use crate::{
@@ -21,6 +21,9 @@ use crate::{
     role_of,
     scheduling::{Filter, Named},
 };
+
+/// A load stays valid for this many reads of its page, so that one of them may fail.
+const PAGES_PER_LOAD_AGE: u32 = 3;
 
 /// The detector that the configuration names, or the default one, and its filter.
 pub(super) struct Saturation {
@@ -54,14 +57,9 @@ impl Saturation {
         }
         self
     }
-}
 
-/// A load that lasts as long as so many reads of its page is known although one of them fails.
-const PAGES_PER_LOAD_AGE: u32 = 3;
-
-impl Saturation {
-    /// Has loads last until the next ones are read, `interval` later. Otherwise each would be unknown most of the time, and
-    /// its endpoint full.
+    /// Keeps loads valid until the next ones are read, `interval` later. Otherwise each would be
+    /// unknown most of the time, and its endpoint would count as full.
     pub(super) fn outlasting(mut self, interval: Duration, notices: &mut Vec<String>) -> Self {
         for part in &mut self.parts {
             let Some(age_max) = part.detector.load_age_max().filter(|age| *age < interval) else {
@@ -122,7 +120,7 @@ pub(super) fn detector_reference<'a>(
     default: &'static str,
 ) -> Result<Reference<'a>, Fault> {
     let mut entry = node.mapping()?;
-    let name = entry.text("pluginRef")?.filter(|name| !name.is_empty()).unwrap_or(default);
+    let name = entry.name("pluginRef")?.unwrap_or(default);
     let at = entry.path().key("pluginRef");
     entry.finish()?;
     Ok(Reference { name, at })
@@ -188,11 +186,6 @@ pub(super) fn check(
         [only] if !by_stage => Arc::clone(&only.detector),
         _ => Arc::new(FullestDetector { parts, by_stage }),
     };
-    let admitter = |declared: &Declared<'_>| {
-        role_of!(declared.plugin, Admitter).map(|admitter| declared.named(admitter))
-    };
-    AdmissionRules {
-        detector: Named { plugin_type, name, plugin },
-        admitters: declared.iter().filter_map(admitter).collect(),
-    }
+    let admitters = declared.all(kind!(Admitter)).map(|(admitter, plugin)| plugin.named(admitter));
+    AdmissionRules { detector: Named { plugin_type, name, plugin }, admitters: admitters.collect() }
 }

@@ -10,14 +10,14 @@ use convoy_notation::{
 use super::{
     ConfigProblem, Discovery, InvalidConfig, MetricsReading, Overrides, PrefixIndex, admission,
     data_layer,
-    declared::{DeclaredPlugins, wrong_type},
+    declared::{DeclaredPlugins, kind, wrong_type},
     flow_control, handler, prefix, profile, session,
     written::{Reference, WrittenConfig},
 };
 use crate::{
     admission::AdmissionRules,
     flow_control::FlowSettings,
-    registry::{ConfigVersion, NotAvailable, Plugin, PluginRole, Registry},
+    registry::{ConfigVersion, NotAvailable, PluginRole, Registry},
     role_of,
     scheduling::{Handler, Scheduler},
     settings::{
@@ -61,7 +61,7 @@ pub struct Checked {
     pub report_served_endpoint: bool,
     /// What gateways are told with each response, by namespace.
     pub usage_reports: Vec<UsageReport>,
-    /// Names of the plugins that go by the requests under way.
+    /// Names of the plugins that use the counts of requests under way.
     pub under_way_readers: Vec<String>,
     /// Notices for the operator, to log once at the start.
     pub notices: Vec<String>,
@@ -112,9 +112,7 @@ pub(super) fn check(
         notices.push("no plugin scores endpoints, so requests go to any that is ready".to_owned());
     }
     let handler = handler::check(&written.profiles, &declared, &profiles, &mut notices)?;
-    let screeners = declared.iter().filter_map(|declared| {
-        role_of!(declared.plugin, Screener).map(|screener| declared.named(screener))
-    });
+    let screeners = declared.all(kind!(Screener)).map(|(screener, plugin)| plugin.named(screener));
     let has_stages = matches!(handler, Handler::Disaggregated(_));
     let sessions = session::check(&declared, &profiles, &mut notices);
     let roles = || declared.iter().flat_map(|declared| &declared.plugin.roles);
@@ -123,8 +121,10 @@ pub(super) fn check(
     let interval = metrics.as_ref().and_then(|metrics| metrics.source.interval);
     let interval = interval.unwrap_or(overrides.scrape_interval);
     let saturation = saturation.outlasting(interval, &mut notices);
+    let fairness_headers = declared.all(kind!(FairnessHeaders));
+    let tenant_limiter = || declared.only(kind!(TenantLimiter), "tenant-limiter");
     Ok(Checked {
-        scheduler: Scheduler::with_profiles(profiles, handler, screeners.collect()),
+        scheduler: Scheduler::new(profiles, handler, screeners.collect()),
         prefix,
         discovery: data_layer::discovery(&written.data_layer, &declared, &mut notices)?,
         metrics,
@@ -132,12 +132,12 @@ pub(super) fn check(
         parsers: parsers(written, &declared, plugins)?,
         admission: admission::check(saturation, has_stages, &declared),
         flow_control: queues.then_some(flow_control.settings),
-        tenants: tenants(&declared)?,
+        tenants: tenant_limiter()?.map(|(limits, _)| limits.clone()),
         older_metrics: overrides.older_metrics.unwrap_or(gates.older_metrics),
         sessions,
-        label_headers: roles().flat_map(label_headers).cloned().collect(),
-        topology: roles().find_map(topology).unwrap_or(&KUBERNETES_TOPOLOGY).clone(),
-        fairness_headers: roles().flat_map(fairness_headers).cloned().collect(),
+        label_headers: declared.all(kind!(LabelHeaders)).flat_map(|(all, _)| all.clone()).collect(),
+        topology: declared.first(kind!(Topology)).unwrap_or(&KUBERNETES_TOPOLOGY).clone(),
+        fairness_headers: fairness_headers.flat_map(|(all, _)| all.clone()).collect(),
         model_objectives: written.model_objectives.clone(),
         usage_reports: usage_reports(&declared),
         under_way_readers: under_way_readers(&declared),
@@ -146,27 +146,9 @@ pub(super) fn check(
     })
 }
 
-fn tenants(declared: &DeclaredPlugins<'_>) -> Result<Option<TenantSettings>, InvalidConfig> {
-    let mut limiters =
-        declared.iter().filter_map(|one| Some((role_of!(one.plugin, TenantLimiter)?, &one.at)));
-    let Some((settings, first)) = limiters.next() else { return Ok(None) };
-    if let Some((_, second)) = limiters.next() {
-        let problem = ConfigProblem::Second { what: "tenant-limiter", first: first.clone() };
-        return Err(InvalidConfig { path: second.clone(), problem });
-    }
-    Ok(Some(settings.clone()))
-}
-
-fn label_headers(role: &PluginRole) -> &[(String, String)] {
-    if let PluginRole::LabelHeaders(headers) = role { headers } else { &[] }
-}
-
 fn usage_reports(declared: &DeclaredPlugins<'_>) -> Vec<UsageReport> {
-    let roles = declared.iter().flat_map(|declared| &declared.plugin.roles);
-    let report = |role: &PluginRole| {
-        if let PluginRole::UsageReport(report) = role { Some(report.clone()) } else { None }
-    };
-    let mut reports: Vec<_> = roles.filter_map(report).collect();
+    let mut reports: Vec<_> =
+        declared.all(kind!(UsageReport)).map(|(report, _)| report.clone()).collect();
     reports.sort_by(|one, other| one.namespace.cmp(&other.namespace));
     reports
 }
@@ -177,15 +159,8 @@ fn under_way_readers(declared: &DeclaredPlugins<'_>) -> Vec<String> {
     readers.map(|plugin| plugin.name.to_owned()).collect()
 }
 
-fn topology(role: &PluginRole) -> Option<&TopologyLabels> {
-    if let PluginRole::Topology(labels) = role { Some(labels) } else { None }
-}
-
-fn fairness_headers(role: &PluginRole) -> &[String] {
-    if let PluginRole::FairnessHeaders(headers) = role { headers } else { &[] }
-}
-
-/// Reads a feature gate as flags have it, `name=true`: its name, and whether it is on. The error says what would be right.
+/// Reads a feature gate from a flag, `name=true`: its name, and whether it is on. The error says
+/// what is expected.
 pub fn feature_gate(text: &str) -> Result<(&'static str, bool), String> {
     let (name, on) = written_gate(text);
     match (nearest(name, GATES), on) {
@@ -258,7 +233,7 @@ fn parsers(
     let parser = |reference: &Reference<'_>| {
         let undeclared = match declared.resolve(reference) {
             Ok(declared) => {
-                let parser = parser_of(&declared.plugin);
+                let parser = role_of!(declared.plugin, Parser).copied();
                 return parser.ok_or_else(|| wrong_type(reference, declared, "a parser"));
             }
             Err(undeclared) => undeclared,
@@ -272,11 +247,7 @@ fn parsers(
             Err(NotAvailable::Unknown { .. }) => return Err(undeclared),
         };
         let plugin = build.build(Mapping::absent(reference.at.clone()), written.version);
-        plugin.ok().as_ref().and_then(parser_of).ok_or(undeclared)
+        plugin.ok().and_then(|plugin| role_of!(plugin, Parser).copied()).ok_or(undeclared)
     };
     written.parsers.iter().map(parser).collect()
-}
-
-fn parser_of(plugin: &Plugin) -> Option<Parser> {
-    role_of!(plugin, Parser).copied()
 }

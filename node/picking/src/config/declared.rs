@@ -12,7 +12,7 @@ use super::{
     written::{Reference, WrittenConfig},
 };
 use crate::{
-    registry::{Plugin, Registry},
+    registry::{Plugin, PluginRole, Registry},
     scheduling::Named,
 };
 
@@ -43,9 +43,7 @@ impl Declared<'_> {
     pub(super) fn entry_named(&self, key: &'static str, name: &str) -> Option<KeyPath> {
         let entries = self.parameters.as_ref()?.mapping().ok()?.list(key).ok()?;
         let is_named = |entry: &Node<'_>| {
-            entry.mapping().is_ok_and(
-                |mut entry| matches!(entry.text("name"), Ok(Some(found)) if found == name),
-            )
+            entry.mapping().and_then(|mut entry| entry.text("name")) == Ok(Some(name))
         };
         entries.iter().find(|entry| is_named(entry)).map(|entry| entry.path().clone())
     }
@@ -66,7 +64,7 @@ fn holder(path: &KeyPath) -> &[PathStep] {
     path.steps().split_last().map_or(&[], |(_, holder)| holder)
 }
 
-/// Says that keys of one mapping have no effect, which have one reason.
+/// The notice for keys of one mapping that have no effect for the same reason.
 fn without_effect(keys: &[IgnoredKey]) -> Option<String> {
     let first = keys.first()?;
     let at: KeyPath = holder(&first.path).iter().cloned().collect();
@@ -78,6 +76,21 @@ fn without_effect(keys: &[IgnoredKey]) -> Option<String> {
     let has = if names.len() == 1 { "has" } else { "have" };
     Some(format!("{at}: {} {has} no effect: {}", names.join(", "), first.why))
 }
+
+/// Finds one kind of role, and what it holds. `kind!` writes one.
+pub(super) type RoleKind<T> = fn(&PluginRole) -> Option<&T>;
+
+/// A role, and the plugin that has it.
+pub(super) type FoundRole<'d, T> = (&'d T, &'d Declared<'d>);
+
+/// The [`RoleKind`] of this variant of [`PluginRole`].
+macro_rules! kind {
+    ($variant:ident) => {
+        |role| if let crate::registry::PluginRole::$variant(it) = role { Some(it) } else { None }
+    };
+}
+
+pub(super) use kind;
 
 /// The plugins that a configuration can refer to.
 #[derive(Debug)]
@@ -133,6 +146,49 @@ impl<'a> DeclaredPlugins<'a> {
     /// Those that are declared.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Declared<'a>> + Clone {
         self.declared.iter()
+    }
+
+    /// The declared roles of one kind, in order.
+    pub(super) fn all<'d, T: 'd>(
+        &'d self,
+        kind: RoleKind<T>,
+    ) -> impl Iterator<Item = FoundRole<'d, T>> {
+        self.iter().flat_map(move |one| {
+            one.plugin.roles.iter().filter_map(kind).map(move |role| (role, one))
+        })
+    }
+
+    /// The first of them.
+    pub(super) fn first<T>(&self, kind: RoleKind<T>) -> Option<&T> {
+        self.all(kind).next().map(|(role, _)| role)
+    }
+
+    /// The only one of them. A second one is a fault, whose message calls it `what`.
+    pub(super) fn only<T>(
+        &self,
+        kind: RoleKind<T>,
+        what: &'static str,
+    ) -> Result<Option<FoundRole<'_, T>>, InvalidConfig> {
+        let mut all = self.all(kind);
+        match (all.next(), all.next()) {
+            (Some((_, first)), Some((_, second))) => {
+                Err(InvalidConfig::second(what, &first.at, &second.at))
+            }
+            (only, _) => Ok(only),
+        }
+    }
+
+    /// The role of the plugin that a reference names. If it has none, the fault says
+    /// what is `wanted`.
+    pub(super) fn resolve_as<T>(
+        &self,
+        reference: &Reference<'_>,
+        kind: RoleKind<T>,
+        wanted: &'static str,
+    ) -> Result<FoundRole<'_, T>, InvalidConfig> {
+        let found = self.resolve(reference)?;
+        let role = found.plugin.role(kind).ok_or_else(|| wrong_type(reference, found, wanted))?;
+        Ok((role, found))
     }
 
     /// Finds the plugin that a reference names.

@@ -39,6 +39,13 @@ pub struct InvalidConfig {
     pub problem: ConfigProblem,
 }
 
+impl InvalidConfig {
+    /// The fault of a second `what` at `path`, where there may be only one.
+    pub(super) fn second(what: &'static str, first: &KeyPath, path: &KeyPath) -> Self {
+        Self { path: path.clone(), problem: ConfigProblem::Second { what, first: first.clone() } }
+    }
+}
+
 impl From<Fault> for InvalidConfig {
     fn from(Fault { path, problem }: Fault) -> Self {
         Self { path, problem: ConfigProblem::Document(problem) }

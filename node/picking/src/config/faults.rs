@@ -1,6 +1,7 @@
 //! Finds everything that is wrong with a configuration in one pass.
 //!
-//! Reading ends at the first fault. So that value is taken out, and the rest read again, until nothing is wrong.
+//! Reading stops at the first fault. So we remove that value and read the rest again, until nothing
+//! is wrong.
 
 use std::{cell::LazyCell, fmt};
 
@@ -26,7 +27,7 @@ impl fmt::Display for PlacedFault {
     }
 }
 
-/// A file with more faults is another file.
+/// A file with more faults is probably not a configuration at all.
 const FAULTS_MAX: usize = 100;
 
 /// The configuration in `text`, or everything that is wrong with it, in the order of its lines.

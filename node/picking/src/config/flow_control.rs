@@ -7,12 +7,12 @@ use convoy_notation::document::{Fault, Mapping, Node};
 use super::{
     InvalidConfig,
     admission::detector_reference,
-    declared::{DeclaredPlugins, wrong_type},
+    declared::{DeclaredPlugins, RoleKind, kind},
     written::Reference,
 };
 use crate::{
     flow_control::{BandSettings, FlowSettings, WaitLimit},
-    registry::{PluginRole, Registry},
+    registry::Registry,
 };
 
 /// What `flowControl` says.
@@ -32,7 +32,6 @@ pub(super) fn check<'a>(
         return Ok(FlowControl { settings: default, saturation_detector: None });
     };
     let mut keys = written.mapping()?;
-    let limit = |written: Option<u64>| written.filter(|&limit| limit != 0);
     let wait_limit = wait_limit(&mut keys, "defaultRequestTTL")?;
     let empty_wait_limit = self::wait_limit(&mut keys, "noEndpointRequestTTL")?.or(wait_limit);
     let mut default_of = |key: &'static str| {
@@ -58,17 +57,15 @@ pub(super) fn check<'a>(
         }
     }
     let usage_limit =
-        named(&mut keys, "usageLimitPolicyPluginRef", declared, USAGE_LIMIT, |role| {
-            if let PluginRole::UsageLimit(limit) = role { Some(limit.clone()) } else { None }
-        })?;
+        named(&mut keys, "usageLimitPolicyPluginRef", declared, kind!(UsageLimit), USAGE_LIMIT)?;
     // There is one order of bands: the highest priority first.
     keys.text("bandSelectionPolicyPluginRef")?;
     let detector = keys.node("saturationDetector");
     let reference = |node: Node<'a>| detector_reference(&node, plugins.default_detector);
     let saturation_detector = detector.map(reference).transpose()?;
     let settings = FlowSettings {
-        bytes_max: limit(keys.quantity("maxBytes")?),
-        requests_max: limit(keys.quantity("maxRequests")?),
+        bytes_max: bound(&mut keys, "maxBytes")?,
+        requests_max: bound(&mut keys, "maxRequests")?,
         wait_limit: wait_limit.unwrap_or(default.wait_limit),
         empty_wait_limit: empty_wait_limit.unwrap_or(default.empty_wait_limit),
         bands,
@@ -89,18 +86,11 @@ fn band(
     let priority = keys.integer("priority")?.unwrap_or(0);
     let priority = i32::try_from(priority)
         .map_err(|_| keys.refuse("priority", "a whole number of at most 31 bits"))?;
-    let fairness = named(&mut keys, "fairnessPolicyRef", declared, FAIRNESS, |role| {
-        if let PluginRole::Fairness(fairness) = role { Some(*fairness) } else { None }
-    })?;
-    let ordering = named(&mut keys, "orderingPolicyRef", declared, ORDERING, |role| {
-        if let PluginRole::Ordering(ordering) = role { Some(*ordering) } else { None }
-    })?;
+    let fairness = named(&mut keys, "fairnessPolicyRef", declared, kind!(Fairness), FAIRNESS)?;
+    let ordering = named(&mut keys, "orderingPolicyRef", declared, kind!(Ordering), ORDERING)?;
     let settings = BandSettings {
-        bytes_max: keys.quantity("maxBytes")?.filter(|&max| max != 0).unwrap_or(default.bytes_max),
-        requests_max: keys
-            .quantity("maxRequests")?
-            .filter(|&max| max != 0)
-            .unwrap_or(default.requests_max),
+        bytes_max: bound(&mut keys, "maxBytes")?.unwrap_or(default.bytes_max),
+        requests_max: bound(&mut keys, "maxRequests")?.unwrap_or(default.requests_max),
         fairness: fairness.unwrap_or_default(),
         ordering: ordering.unwrap_or_default(),
         wait_limit: wait_limit(&mut keys, "defaultRequestTTL")?,
@@ -109,7 +99,12 @@ fn band(
     Ok((priority, settings))
 }
 
-/// A longest wait; `0s` is none.
+/// A bound on bytes or requests; 0 is the same as an absent key.
+fn bound(keys: &mut Mapping<'_>, key: &'static str) -> Result<Option<u64>, Fault> {
+    Ok(keys.quantity(key)?.filter(|&bound| bound != 0))
+}
+
+/// How long a request may wait; `0s` means without a limit.
 fn wait_limit(keys: &mut Mapping<'_>, key: &'static str) -> Result<Option<WaitLimit>, Fault> {
     let limit = |wait: Duration| {
         if wait.is_zero() { WaitLimit::Unlimited } else { WaitLimit::Within(wait) }
@@ -118,18 +113,16 @@ fn wait_limit(keys: &mut Mapping<'_>, key: &'static str) -> Result<Option<WaitLi
 }
 
 /// What the plugin under `key` sets.
-fn named<T>(
+fn named<T: Clone>(
     keys: &mut Mapping<'_>,
     key: &'static str,
     declared: &DeclaredPlugins<'_>,
+    kind: RoleKind<T>,
     wanted: &'static str,
-    find: impl Fn(&PluginRole) -> Option<T>,
 ) -> Result<Option<T>, InvalidConfig> {
-    let Some(name) = keys.text(key)?.filter(|name| !name.is_empty()) else { return Ok(None) };
+    let Some(name) = keys.name(key)? else { return Ok(None) };
     let reference = Reference { name, at: keys.path().key(key) };
-    let plugin = declared.resolve(&reference)?;
-    let found = plugin.plugin.role(find);
-    found.map(Some).ok_or_else(|| wrong_type(&reference, plugin, wanted))
+    Ok(Some(declared.resolve_as(&reference, kind, wanted)?.0.clone()))
 }
 
 const FAIRNESS: &str = "a fairness policy";

@@ -6,7 +6,7 @@ use convoy_notation::document::KeyPath;
 
 use super::{
     ConfigProblem, InvalidConfig,
-    declared::{Declared, DeclaredPlugins, wrong_type},
+    declared::{Declared, DeclaredPlugins, kind},
     written::{Reference, WrittenProfile},
 };
 use crate::{
@@ -21,16 +21,7 @@ pub(super) fn check(
     profiles: &[Profile],
     notices: &mut Vec<String>,
 ) -> Result<Handler, InvalidConfig> {
-    let mut handlers = declared
-        .iter()
-        .filter_map(|declared| Some((role_of!(declared.plugin, ProfileHandler)?, declared)));
-    let handler = handlers.next();
-    if let (Some((_, first)), Some((_, second))) = (handler, handlers.next()) {
-        let problem = ConfigProblem::Second { what: "profile handler", first: first.at.clone() };
-        return Err(InvalidConfig { path: second.at.clone(), problem });
-    }
-    let names = Names { profiles };
-    match handler {
+    match declared.only(kind!(ProfileHandler), "profile handler")? {
         None | Some((HandlerSettings::Single, _)) => match written {
             [_, second, ..] => Err(InvalidConfig {
                 path: second.at.clone(),
@@ -42,15 +33,16 @@ pub(super) fn check(
         Some((HandlerSettings::ByHeader { .. }, _)) if profiles.len() == 1 => Ok(Handler::Single),
         Some((HandlerSettings::ByHeader { header, default_profile }, declared)) => {
             let at = declared.at.key("parameters").key("defaultProfile");
-            let names_of = profiles.iter().map(|profile| profile.name.clone());
+            let names = profiles.iter().map(|profile| profile.name.clone());
             Ok(Handler::ByHeader(ByHeader {
                 header: header.clone(),
-                names: names_of.collect(),
-                default: names.required(default_profile, at)?,
+                names: names.collect(),
+                default: required(profiles, default_profile, at)?,
             }))
         }
         Some((HandlerSettings::Disaggregated(settings), handler)) => {
-            disaggregated(settings, handler, declared, names, notices).map(Handler::Disaggregated)
+            disaggregated(settings, handler, declared, profiles, notices)
+                .map(Handler::Disaggregated)
         }
     }
 }
@@ -59,15 +51,18 @@ fn disaggregated(
     settings: &DisaggregationSettings,
     handler: &Declared<'_>,
     declared: &DeclaredPlugins<'_>,
-    names: Names<'_>,
+    profiles: &[Profile],
     notices: &mut Vec<String>,
 ) -> Result<Disaggregation, InvalidConfig> {
     let parameters = handler.at.key("parameters");
     let deciders = parameters.key("deciders");
     let mut stage = |name: &str, key: &str, decider: Option<&str>| -> Result<_, InvalidConfig> {
         let at = deciders.key(key);
-        let decider = decider.map(|name| decider_of(name, &at, declared)).transpose()?;
-        let profile = names.find(name);
+        let reference = decider.map(|name| Reference { name, at: at.clone() });
+        let decider =
+            reference.map(|named| declared.resolve_as(&named, kind!(Decider), "a decider"));
+        let decider = decider.transpose()?.map(|(decider, _)| Arc::clone(decider));
+        let profile = position(profiles, name);
         match (profile, &decider) {
             (Some(_), None) => {
                 notices.push(format!("{at}: is not set, so no request uses the profile {name}"));
@@ -81,13 +76,13 @@ fn disaggregated(
     };
     let encode = stage(&settings.encode, "encode", settings.encode_decider.as_deref())?;
     let prefill = if settings.prefill_first {
-        names.find(&settings.prefill).map(|profile| Stage { profile, decider: always() })
+        position(profiles, &settings.prefill).map(|profile| Stage { profile, decider: always() })
     } else if let Some(implied) = implied_decider(settings, handler, declared) {
-        names.find(&settings.prefill).map(|profile| Stage { profile, decider: implied })
+        position(profiles, &settings.prefill).map(|profile| Stage { profile, decider: implied })
     } else {
         stage(&settings.prefill, "prefill", settings.prefill_decider.as_deref())?
     };
-    let decode = names.required(&settings.decode, parameters.key("profiles").key("decode"))?;
+    let decode = required(profiles, &settings.decode, parameters.key("profiles").key("decode"))?;
     Ok(Disaggregation {
         plugin_type: handler.plugin_type,
         name: handler.name.to_owned(),
@@ -106,42 +101,21 @@ fn implied_decider(
 ) -> Option<Arc<dyn Decider>> {
     let own = role_of!(handler.plugin, Decider).filter(|_| settings.prefill_decider.is_none())?;
     let for_images = settings.encode_decider.as_deref();
-    let mut others = declared
-        .iter()
-        .filter(|other| !std::ptr::eq(*other, handler) && Some(other.name) != for_images);
-    let declared = others.find_map(|other| role_of!(other.plugin, Decider));
-    Some(Arc::clone(declared.unwrap_or(own)))
+    let mut others = declared.all(kind!(Decider));
+    let other =
+        others.find(|(_, other)| other.name != handler.name && Some(other.name) != for_images);
+    Some(Arc::clone(other.map_or(own, |(decider, _)| decider)))
 }
 
-fn decider_of(
-    name: &str,
-    at: &KeyPath,
-    declared: &DeclaredPlugins<'_>,
-) -> Result<Arc<dyn Decider>, InvalidConfig> {
-    let reference = Reference { name, at: at.clone() };
-    let plugin = declared.resolve(&reference)?;
-    let decider = role_of!(plugin.plugin, Decider).map(Arc::clone);
-    decider.ok_or_else(|| wrong_type(&reference, plugin, "a decider"))
+fn position(profiles: &[Profile], name: &str) -> Option<usize> {
+    profiles.iter().position(|profile| profile.name == name)
 }
 
-/// The names of the profiles.
-#[derive(Clone, Copy)]
-struct Names<'p> {
-    profiles: &'p [Profile],
-}
-
-impl Names<'_> {
-    fn find(self, name: &str) -> Option<usize> {
-        self.profiles.iter().position(|profile| profile.name == name)
-    }
-
-    fn required(self, name: &str, path: KeyPath) -> Result<usize, InvalidConfig> {
-        self.find(name).ok_or_else(|| {
-            let known = self.profiles.iter().map(|profile| profile.name.clone()).collect();
-            InvalidConfig {
-                path,
-                problem: ConfigProblem::NoSuchProfile { name: name.to_owned(), known },
-            }
-        })
-    }
+/// The position of the profile that the key at `path` names.
+fn required(profiles: &[Profile], name: &str, path: KeyPath) -> Result<usize, InvalidConfig> {
+    position(profiles, name).ok_or_else(|| {
+        let known = profiles.iter().map(|profile| profile.name.clone()).collect();
+        let problem = ConfigProblem::NoSuchProfile { name: name.to_owned(), known };
+        InvalidConfig { path, problem }
+    })
 }

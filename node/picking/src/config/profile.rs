@@ -1,10 +1,10 @@
 //! The scheduling profiles: which plugins a pick runs, in which order and with which weights.
 
-use convoy_notation::document;
+use convoy_notation::document::{DocumentProblem, KeyPath};
 
 use super::{
     ConfigProblem, InvalidConfig,
-    declared::{Declared, DeclaredPlugins},
+    declared::{Declared, DeclaredPlugins, kind},
     written::{Reference, Weighed, WrittenProfile, WrittenStep},
 };
 use crate::{
@@ -64,7 +64,7 @@ pub(super) fn is_random(profiles: &[Profile], declared: &DeclaredPlugins<'_>) ->
     profiles.iter().all(is_bare) && declared_picker(declared).is_none()
 }
 
-/// Names the declared plugins that work in profiles alone, and are in none.
+/// Notices for the declared plugins that only work within a profile, and are in none.
 pub(super) fn unnamed(declared: &DeclaredPlugins<'_>, profiles: &[Profile]) -> Vec<String> {
     let is_named =
         |name: &str| profiles.iter().flat_map(Profile::plugins).any(|(_, _, known)| known == name);
@@ -90,7 +90,7 @@ pub(super) fn unnamed(declared: &DeclaredPlugins<'_>, profiles: &[Profile]) -> V
 struct ProfileParts {
     filters: Vec<Named<dyn Filter>>,
     scorers: Vec<Weighted>,
-    picker: Option<(Named<dyn Picker>, document::KeyPath)>,
+    picker: Option<(Named<dyn Picker>, KeyPath)>,
 }
 
 impl ProfileParts {
@@ -99,7 +99,7 @@ impl ProfileParts {
         &mut self,
         declared: &Declared<'_>,
         weight: Weight,
-        at: &document::KeyPath,
+        at: &KeyPath,
     ) -> Result<(), InvalidConfig> {
         let plugin = &declared.plugin;
         self.filters.extend(role_of!(plugin, Filter).map(|filter| declared.named(filter)));
@@ -107,8 +107,7 @@ impl ProfileParts {
         self.scorers.extend(scorer.map(|scorer| Weighted { scorer, weight }));
         if let Some(picker) = role_of!(plugin, Picker) {
             if let Some((_, first)) = &self.picker {
-                let problem = ConfigProblem::Second { what: "picker", first: first.clone() };
-                return Err(InvalidConfig { path: at.clone(), problem });
+                return Err(InvalidConfig::second("picker", first, at));
             }
             self.picker = Some((declared.named(picker), at.clone()));
         }
@@ -132,7 +131,7 @@ fn add(
         None => Weight::ONE,
         Some(Weighed { weight, at }) => Weight::new(*weight).ok_or_else(|| {
             let expected = format!("a number from -{0:e} to {0:e}", Weight::SIZE_MAX);
-            let problem = document::DocumentProblem::Value { value: weight.to_string(), expected };
+            let problem = DocumentProblem::Value { value: weight.to_string(), expected };
             InvalidConfig { path: at.clone(), problem: problem.into() }
         })?,
     };
@@ -156,7 +155,5 @@ fn takes_part(plugin: &Plugin) -> bool {
 
 /// The first picker declared: what a configuration leaves open is the same at every start.
 fn declared_picker(declared: &DeclaredPlugins<'_>) -> Option<Named<dyn Picker>> {
-    declared
-        .iter()
-        .find_map(|declared| role_of!(declared.plugin, Picker).map(|picker| declared.named(picker)))
+    declared.all(kind!(Picker)).next().map(|(picker, plugin)| plugin.named(picker))
 }

@@ -1,6 +1,6 @@
 //! The sessions that plugins keep together, and where requests name them.
 
-use super::declared::DeclaredPlugins;
+use super::declared::{DeclaredPlugins, kind};
 use crate::{
     role_of,
     scheduling::Profile,
@@ -17,8 +17,7 @@ pub(super) fn check(
     notices: &mut Vec<String>,
 ) -> Vec<SessionBinding> {
     let mut bindings: Vec<SessionBinding> = Vec::new();
-    for plugin in declared.iter() {
-        let Some(settings) = role_of!(plugin.plugin, Session) else { continue };
+    for (settings, plugin) in declared.all(kind!(Session)) {
         if bindings.iter().any(|binding| binding.settings == *settings) {
             continue;
         }
@@ -43,10 +42,7 @@ pub(super) fn check(
 
 fn places(settings: &SessionSettings, declared: &DeclaredPlugins<'_>) -> Vec<SessionPlace> {
     let header = |name: &String| SessionPlace::Header(name.clone());
-    let sources = match &settings.naming {
-        SessionNaming::Token { .. } => return Vec::new(),
-        SessionNaming::Id(sources) => sources,
-    };
+    let SessionNaming::Id(sources) = &settings.naming else { return Vec::new() };
     if sources.is_empty() {
         let default = SessionPlace::Header(DEFAULT_HEADER.to_owned());
         return [default].into_iter().chain(produced(None, declared)).collect();
@@ -58,8 +54,7 @@ fn places(settings: &SessionSettings, declared: &DeclaredPlugins<'_>) -> Vec<Ses
             SessionSource::PreviousResponse => places.push(SessionPlace::PreviousResponse),
             SessionSource::Producer(name) => places.extend(produced(name.as_deref(), declared)),
             SessionSource::Agent { headers } => {
-                let found =
-                    declared.iter().find_map(|plugin| role_of!(plugin.plugin, FairnessHeaders));
+                let found = declared.first(kind!(FairnessHeaders));
                 places.extend(found.unwrap_or(headers).iter().map(header));
             }
         }

@@ -87,8 +87,7 @@ pub(super) fn read(document: &Document) -> Result<WrittenConfig<'_>, Fault> {
     let mut root = document.root().mapping()?;
     let version = version(&mut root)?;
     let mut without_effect = Vec::new();
-    let kind = root.text("kind")?;
-    if root.required("kind", kind, "EndpointPickerConfig")? != "EndpointPickerConfig" {
+    if root.required_text("kind", "EndpointPickerConfig")? != "EndpointPickerConfig" {
         return Err(root.refuse("kind", "EndpointPickerConfig"));
     }
     let gates = root.list("featureGates")?;
@@ -133,8 +132,7 @@ pub(super) fn read(document: &Document) -> Result<WrittenConfig<'_>, Fault> {
 
 fn version(root: &mut Mapping<'_>) -> Result<ConfigVersion, Fault> {
     let [(newest, _), older @ ..] = API_VERSIONS;
-    let written = root.text("apiVersion")?;
-    let written = root.required("apiVersion", written, newest)?;
+    let written = root.required_text("apiVersion", newest)?;
     let known = API_VERSIONS.iter().find(|(api_version, _)| *api_version == written);
     let older = older.map(|(api_version, _)| api_version).join(" or ");
     let refused = || root.refuse("apiVersion", format!("{newest}, {older}"));
@@ -150,10 +148,8 @@ fn each<'a, T>(
 }
 
 fn plugin(mut entry: Mapping<'_>) -> Result<WrittenPlugin<'_>, Fault> {
-    let plugin_type = entry.text("type")?.filter(|written| !written.is_empty());
-    let plugin_type =
-        entry.required("type", plugin_type, "a plugin's type, such as queue-scorer")?;
-    let name = entry.text("name")?.filter(|written| !written.is_empty()).unwrap_or(plugin_type);
+    let plugin_type = entry.required_name("type", "a plugin's type, such as queue-scorer")?;
+    let name = entry.name("name")?.unwrap_or(plugin_type);
     let parameters = entry.node("parameters");
     let at = entry.path().clone();
     entry.finish()?;
@@ -161,8 +157,7 @@ fn plugin(mut entry: Mapping<'_>) -> Result<WrittenPlugin<'_>, Fault> {
 }
 
 fn profile(mut entry: Mapping<'_>) -> Result<WrittenProfile<'_>, Fault> {
-    let name = entry.text("name")?.filter(|written| !written.is_empty());
-    let name = entry.required("name", name, "the profile's name, such as default")?;
+    let name = entry.required_name("name", "the profile's name, such as default")?;
     let plugins = each(entry.list("plugins")?, step)?;
     let at = entry.path().clone();
     entry.finish()?;
@@ -178,9 +173,8 @@ fn step(mut entry: Mapping<'_>) -> Result<WrittenStep<'_>, Fault> {
 }
 
 pub(super) fn reference<'a>(entry: &mut Mapping<'a>) -> Result<Reference<'a>, Fault> {
-    let name = entry.text("pluginRef")?.filter(|written| !written.is_empty());
     let name =
-        entry.required("pluginRef", name, "the name of a plugin that stands under plugins")?;
+        entry.required_name("pluginRef", "the name of a plugin that stands under plugins")?;
     Ok(Reference { name, at: entry.path().key("pluginRef") })
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::rendezvous::mix;
 
-/// The latest so many are remembered. Engines have room for fewer, as a rule.
+/// How many adapters are remembered. Engines usually have room for fewer.
 const REMEMBERED_MAX: usize = 32;
 
 /// Adapters in the order of their last uses. Writers on several threads may lose a use to each other.

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use super::reading::micros;
+
 /// One sum for each [`AnswerSum`], of one incarnation of an endpoint. They only grow.
 #[derive(Debug, Default)]
 #[repr(align(64))]
@@ -77,8 +79,4 @@ impl EndpointAnswers {
             sum.fetch_add(more, Relaxed);
         }
     }
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,5 @@
-//! How an endpoint does, for all threads: counted by those that see answers, read by every pick without a lock.
+//! An endpoint's health, shared by all threads: those that see answers count, and every pick reads it
+//! without a lock.
 
 use std::{
     sync::{
@@ -10,7 +11,8 @@ use std::{
 
 use super::standing::{EndpointEvent, EndpointTrouble, Standing};
 
-/// How one incarnation of an endpoint does. It has its own cache lines: picks read it far more often than it changes.
+/// The health of one incarnation of an endpoint. It has its own cache lines: picks read it
+/// far more often than it changes.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub struct EndpointHealth {
@@ -41,7 +43,7 @@ pub struct EventCounts {
 const NEW_FOR: Duration = Duration::from_secs(30);
 
 impl EndpointHealth {
-    /// Records what this replica has learned. `lot` is drawn for it.
+    /// Records what this replica has learned. `lot` is a random number.
     pub fn learn(&self, event: EndpointEvent, now: Instant, lot: u8) {
         let count = match event {
             EndpointEvent::Failed => &self.failed,
@@ -110,7 +112,7 @@ impl EndpointHealth {
     }
 
     fn change(&self, event: EndpointEvent, now: Instant, lot: u8) {
-        // Most answers go well at endpoints that are.
+        // The usual case: a good answer from a healthy endpoint.
         if event != EndpointEvent::Failed && event != EndpointEvent::PageGone && self.is_well() {
             return;
         }
@@ -128,14 +130,12 @@ impl EventCounts {
     /// What came after `earlier`; all, if counting has begun anew since.
     #[must_use]
     pub fn since(self, earlier: Self) -> Self {
-        let less = |now: u64, before: u64| now.checked_sub(before);
-        let Self { failed, went_well, tried, gone } = earlier;
         let since = || {
             Some(Self {
-                failed: less(self.failed, failed)?,
-                went_well: less(self.went_well, went_well)?,
-                tried: less(self.tried, tried)?,
-                gone: less(self.gone, gone)?,
+                failed: self.failed.checked_sub(earlier.failed)?,
+                went_well: self.went_well.checked_sub(earlier.went_well)?,
+                tried: self.tried.checked_sub(earlier.tried)?,
+                gone: self.gone.checked_sub(earlier.gone)?,
             })
         };
         since().unwrap_or(self)

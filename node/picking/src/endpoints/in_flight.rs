@@ -42,15 +42,14 @@ pub(super) struct InFlightCounters {
     is_estimate: AtomicBool,
     /// The time in which the engine replaces its whole cache, in milliseconds; 0 if unknown.
     cache_turnover_ms: AtomicU64,
-    /// Those of [`CachedTokens`] that are old.
-    old_believed_tokens: AtomicU64,
-    old_found_tokens: AtomicU64,
     adapters: AdapterUses,
     /// Whether answers tell how much of a prompt was cached.
     tells_cached: AtomicBool,
     /// The [`CachedTokens`] of all answers.
     believed_tokens: AtomicU64,
     found_tokens: AtomicU64,
+    old_believed_tokens: AtomicU64,
+    old_found_tokens: AtomicU64,
     reading: EndpointReading,
     health: EndpointHealth,
     answers: EndpointAnswers,
@@ -196,7 +195,7 @@ impl InFlight {
         self.counters.cold_turn.fetch_max(turn, Ordering::Relaxed);
     }
 
-    /// Whether an answer has told how much of its prompt was cached. Such engines say nothing where nothing was.
+    /// Whether an answer has reported cached tokens. Such engines omit the count when it is zero.
     pub fn tells_cached(&self) -> bool {
         self.counters.tells_cached.load(Ordering::Relaxed)
     }
@@ -205,7 +204,7 @@ impl InFlight {
         self.counters.tells_cached.store(true, Ordering::Relaxed);
     }
 
-    /// Counts what was found of a prompt, or of several on another replica.
+    /// Adds the cached tokens of one prompt, or of several that another replica reports.
     pub fn observe_cached(&self, more: CachedTokens) {
         let CachedTokens { believed, found, old_believed, old_found } = more;
         self.counters.believed_tokens.fetch_add(believed, Ordering::Relaxed);
@@ -227,7 +226,7 @@ impl InFlight {
         self.counters.cache_turnover_ms.store(turnover, Ordering::Relaxed);
     }
 
-    /// What was found of all prompts.
+    /// The cached tokens of all prompts.
     pub fn cached(&self) -> CachedTokens {
         CachedTokens {
             believed: self.counters.believed_tokens.load(Ordering::Relaxed),
@@ -291,7 +290,7 @@ impl Tally {
         Self((u64::from(requests) << TOKENS_BITS).wrapping_add(all))
     }
 
-    /// What a tally that began at 0 stands for. It is not negative, but for a moment between two updates.
+    /// What a tally that began at 0 stands for. It is negative only for a moment between two updates.
     pub fn under_way(self) -> UnderWay {
         let InFlightDifference { requests, tokens } = self.since(Self::default());
         UnderWay {

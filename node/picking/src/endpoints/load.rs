@@ -112,10 +112,9 @@ impl<'a> ProjectedLoad<'a> {
         Some(used * all + f64::from(tokens) <= all)
     }
 
+    #[expect(clippy::cast_precision_loss, reason = "a difference has at most 40 bits")]
     fn tokens_since(&self) -> f64 {
-        #[expect(clippy::cast_precision_loss, reason = "a difference has at most 40 bits")]
-        let since = self.since.tokens as f64;
-        since
+        self.since.tokens as f64
     }
 
     /// The size of the cache in tokens, if the engine reports it.

@@ -1,9 +1,10 @@
 //! What an endpoint has yet to read, and since when it has been reading.
 //!
-//! An engine is busy from the first prompt that it gets until none of those sent there lacks its first token. How long that
-//! took says how fast it reads, whatever the order in which it read, and however many at once.
+//! An engine is busy from the first prompt that it gets until every prompt sent there has its first
+//! token. The length of that period shows how fast it reads, in whatever order and however many at
+//! once.
 //!
-//! All of it are sums, so that what other replicas have sent is added to what this one has.
+//! Everything here is a sum, so the figures of other replicas can be added to those of this one.
 
 use std::{
     sync::{
@@ -20,7 +21,7 @@ use super::{PoolSpeeds, PromptWork};
 pub struct ReadingReport {
     /// Prompts without a first token.
     pub unread: PromptWork,
-    /// All whose first token is seen when it comes. This and what follows grows for as long as the engine lives.
+    /// All prompts whose first token is observed. This and the next fields grow while the engine runs.
     pub sent: PromptWork,
     /// The estimated time to read all others. It falls when one of them ends sooner.
     pub unseen_us: u64,
@@ -46,7 +47,7 @@ pub struct ReadingNews {
     pub requests: u64,
     pub answers_us: u64,
     pub answers_tokens: u64,
-    /// What a token took of the fastest of them that this replica saw.
+    /// The time per token of the fastest answer that this replica saw.
     pub least_us: Option<u64>,
     pub read: ReadingTimes,
 }
@@ -98,7 +99,7 @@ struct NewsCounters {
     requests: AtomicU64,
     answers_us: AtomicU64,
     answers_tokens: AtomicU64,
-    /// The most there is if there was none.
+    /// `u64::MAX` until there is an answer.
     least_us: LeastCounter,
     took_us: AtomicU64,
     work: WorkCounter,
@@ -147,10 +148,10 @@ impl WorkCounter {
     }
 }
 
-/// Fewer tokens of an answer say little of how fast it comes.
+/// An answer with fewer tokens says little about the speed.
 const LEAST_OF_TOKENS: u64 = 16;
 
-/// Of the estimate for prompts that are not read yet, what is left at least.
+/// At least this share of the estimate for unread prompts counts as still to do.
 const LEFT_MIN: f64 = 0.1;
 
 impl EndpointReading {
@@ -170,7 +171,7 @@ impl EndpointReading {
         self.add_unseen(more_us, now);
     }
 
-    /// Records that the request of such a prompt is over, with so many `seconds` of its estimate left.
+    /// Records that the request of such a prompt is over, with `seconds` of its estimate left.
     pub fn ended_unseen(&self, seconds: f64, now: Instant) {
         let less_us = signed_micros(seconds);
         self.own.unseen_us.fetch_sub(less_us.cast_unsigned(), Relaxed);
@@ -276,7 +277,7 @@ impl EndpointReading {
             self.begin(made_at);
             self.sent.add(more);
             if now.unread.prompts == 0 {
-                // It was read between two reports, and nobody says how fast.
+                // It was read between two reports, so the time that it took is unknown.
                 self.busy.lead_us.fetch_max(1, Relaxed);
             }
         }
@@ -295,7 +296,7 @@ impl EndpointReading {
         self.others_held.store(held_tokens, Relaxed);
     }
 
-    /// What was learned since the last call, for the one who fits the speeds.
+    /// What was learned since the last call, for the fit of the speeds.
     pub fn take_news(&self) -> ReadingNews {
         let [requests, answers_us, answers_tokens, took_us, output_tokens] = [
             &self.news.requests,
@@ -372,7 +373,7 @@ fn signed_micros(seconds: f64) -> i64 {
     (seconds.max(0.0) * 1e6) as i64
 }
 
-fn micros(time: Duration) -> u64 {
+pub(super) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 

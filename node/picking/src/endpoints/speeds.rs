@@ -35,7 +35,7 @@ impl Default for PoolSpeeds {
     }
 }
 
-/// What there is to compute of prompts.
+/// The work of reading some prompts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PromptWork {
     pub prompts: u64,

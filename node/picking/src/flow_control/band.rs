@@ -8,22 +8,23 @@ use std::{
 
 use super::{
     BandSettings, Fairness,
-    request::{CountedRequest, QueueTicket},
+    request::{CountedRequest, QueueTicket, WaitingRequest},
     service::{ServiceClock, ServiceLevel},
     tenant::{NextRequest, RequestTurn, Tenant, TenantTurn},
 };
 
-/// After this time a turn counts half where tenants take turns. What replicas disagree on is forgotten as fast.
+/// Where tenants take turns, a turn counts half after this time. Differences between replicas fade
+/// just as fast.
 const TURNS_HALF_LIFE: Duration = Duration::from_secs(5);
 
-/// Tokens of a response, as long as it is not known. A token that is generated costs as much as two that are read.
+/// The assumed length of a response in tokens. A token that is generated costs as much as two that are read.
 const ANSWER_TOKENS: f64 = 32.0;
 const ANSWER_TOKEN_COST: f64 = 2.0;
 
 /// Bytes of a request for each token of its prompt.
 const BYTES_PER_TOKEN: f64 = 4.0;
 
-/// What waits of one priority.
+/// The waiting requests of one priority.
 #[derive(Debug)]
 pub(super) struct Band {
     fairness: Fairness,
@@ -90,10 +91,11 @@ impl Band {
 
     pub(super) fn push(
         &mut self,
-        name: &Arc<str>,
+        request: &WaitingRequest,
         turn: RequestTurn,
-        (ticket, arrived_at, bytes): (QueueTicket, Instant, u64),
+        ticket: QueueTicket,
     ) {
+        let WaitingRequest { tenant: ref name, arrived_at, bytes, .. } = *request;
         self.requests += 1;
         self.bytes += bytes;
         self.edit(name, |tenant| {
@@ -103,13 +105,15 @@ impl Band {
         });
     }
 
-    /// Takes a request out. `served` is what it counts as, if it is served.
+    /// Removes a request. If it is served, it counts as service at `served_at`.
     pub(super) fn remove(
         &mut self,
         name: &Arc<str>,
         turn: RequestTurn,
-        (bytes, served): (u64, Option<(ServiceLevel, Instant)>),
+        bytes: u64,
+        served_at: Option<Instant>,
     ) {
+        let served = served_at.map(|at| (self.cost(bytes, at), at));
         self.requests -= 1;
         self.bytes -= bytes;
         if served.is_some()
@@ -142,7 +146,8 @@ impl Band {
         self.clock.level(amount, now)
     }
 
-    /// Counts what was not counted of a request before its response ended. False if that does not matter.
+    /// Counts the service that is known only once the response has ended. Returns false if the
+    /// fairness policy does not use it.
     pub(super) fn answered(
         &mut self,
         name: &Arc<str>,

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::admission::PoolRoom;
 
-/// What waits, by priority and tenant.
+/// The waiting requests, by priority and tenant.
 #[derive(Debug)]
 pub struct FlowQueue {
     settings: FlowSettings,
@@ -47,6 +47,16 @@ pub struct FlowQueue {
     giving_way_since: Option<Instant>,
     /// When to look next whether running requests have to end.
     evicts_at: Option<Instant>,
+}
+
+/// How many running requests may be ended: those of priorities below 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EvictableCounts {
+    pub here: u64,
+    /// On the replicas before this one, in an order that is the same for all.
+    pub before: u64,
+    /// On all replicas.
+    pub all: u64,
 }
 
 /// Where a request waits.
@@ -74,8 +84,25 @@ const TENANTS_MAX: usize = 50_000;
 /// The time after which a request without a deadline counts as due.
 const FAR: Duration = Duration::from_hours(24 * 365);
 
-/// Where short prompts go first, so many seconds of waiting make up for one of reading: no long prompt waits for ever.
+/// Where short prompts go first, this many seconds of waiting make up for one of reading, so that
+/// no long prompt waits for ever.
 const WAITING_PER_READING: u32 = 10;
+
+/// Steps of one [`FlowQueue::release`]: a microsecond each.
+const STEPS_MAX: u32 = 256;
+
+/// How long a request gives way to requests on other replicas that are not released. Replicas hear
+/// of each other every few milliseconds, so a longer wait means that they disagree.
+const GIVES_WAY_MAX: Duration = Duration::from_millis(100);
+
+/// The share of the pool's room by which urgent requests may exceed it.
+const BORROWED_MAX: f64 = 0.01;
+
+/// Requests of priority 0 and above wait this long before others end for them: many find room sooner.
+pub const EVICTION_GRACE: Duration = Duration::from_millis(200);
+
+/// How often to look for requests that have waited that long.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl FlowQueue {
     pub fn new(settings: FlowSettings, now: Instant) -> Self {
@@ -120,7 +147,7 @@ impl FlowQueue {
         self.bands.iter().find(|(_, band)| waits(band)).map(|(&Reverse(priority), _)| priority)
     }
 
-    /// Has `request` wait.
+    /// Queues `request`.
     pub fn push(&mut self, request: &WaitingRequest) -> Result<QueueTicket, QueueFull> {
         let WaitingRequest { priority, bytes, arrived_at, .. } = *request;
         let settings = self.settings.band(priority);
@@ -152,7 +179,7 @@ impl FlowQueue {
         };
         let turn = RequestTurn { due_at, arrival: self.arrivals };
         let key = DemandKey { priority, tenant: Arc::clone(&request.tenant) };
-        self.band(priority).push(&key.tenant, turn, (ticket, arrived_at, bytes));
+        self.band(priority).push(request, turn, ticket);
         self.bytes += bytes;
         self.expiries.extend(expires_at.map(|at| (at, ticket)));
         self.changed(&key);
@@ -160,12 +187,12 @@ impl FlowQueue {
         Ok(ticket)
     }
 
-    /// Takes a request out that is not served; false if it does not wait any more.
+    /// Removes a request without serving it; false if it is not waiting.
     pub fn cancel(&mut self, ticket: QueueTicket) -> bool {
         self.take(ticket, None)
     }
 
-    /// Takes a request out, which is served at `served_at` if that is given.
+    /// Removes a request. With `served_at`, it counts as served at that time.
     fn take(&mut self, ticket: QueueTicket, served_at: Option<Instant>) -> bool {
         let Some(place) = self.places.remove(&ticket) else { return false };
         if let Some(at) = place.expires_at {
@@ -173,8 +200,7 @@ impl FlowQueue {
         }
         self.bytes -= place.bytes;
         if let Some(band) = self.bands.get_mut(&Reverse(place.key.priority)) {
-            let served = served_at.map(|at| (band.cost(place.bytes, at), at));
-            band.remove(&place.key.tenant, place.turn, (place.bytes, served));
+            band.remove(&place.key.tenant, place.turn, place.bytes, served_at);
         }
         self.changed(&place.key);
         true
@@ -192,17 +218,12 @@ impl FlowQueue {
         if std::mem::replace(&mut self.pool_is_empty, is_empty) == is_empty {
             return;
         }
-        let waiting = std::mem::take(&mut self.places);
         self.expiries.clear();
-        // The order of a hash map does not matter here: the result is the same in any.
-        self.places = waiting
-            .into_iter()
-            .map(|(ticket, place)| {
-                let expires_at = place.limits.while_pool(is_empty).map(|limit| now + limit);
-                self.expiries.extend(expires_at.map(|at| (at, ticket)));
-                (ticket, QueuePlace { expires_at, ..place })
-            })
-            .collect();
+        // The order of the hash map does not matter here: the result is the same in any.
+        for (&ticket, place) in &mut self.places {
+            place.expires_at = place.limits.while_pool(is_empty).map(|limit| now + limit);
+            self.expiries.extend(place.expires_at.map(|at| (at, ticket)));
+        }
     }
 
     /// Takes out the requests that have waited too long.
@@ -261,7 +282,7 @@ impl FlowQueue {
         self.changes.insert(self.changes_made, key.clone());
     }
 
-    /// Takes out the requests that go at `now`.
+    /// Removes and returns the requests that may be served at `now`.
     ///
     /// All replicas go through the same list in the same order: by priority, then by whose turn it is, then by when
     /// requests are due. Each lets its own requests go, and sets room aside for those of others that come before them,
@@ -322,7 +343,7 @@ impl FlowQueue {
         if lends { (room.requests_max * BORROWED_MAX).floor() } else { 0.0 }
     }
 
-    /// Lets the first request here go that has room, whoever waits elsewhere.
+    /// Releases the first request here for which there is room, whatever waits elsewhere.
     fn release_one(&mut self, room: PoolRoom, now: Instant) -> Option<QueueTicket> {
         let next = self.bands.iter().find_map(|(&Reverse(priority), band)| {
             let ceiling = self.settings.ceiling(priority, room.saturation(), self.rounds);
@@ -364,8 +385,8 @@ impl FlowQueue {
         urgent
     }
 
-    /// What waits here of the tenants whose last change comes after the change of number `since` and not after that of
-    /// number `upto`, `rows_max` of them at most, and the number of the last change among them.
+    /// The demand here of up to `rows_max` tenants whose last change has a number in
+    /// `since + 1..=upto`, and the highest of those numbers.
     pub fn changes(
         &self,
         (since, upto): (u64, u64),
@@ -389,7 +410,7 @@ impl FlowQueue {
         self.changes_made
     }
 
-    /// What waits here of a tenant.
+    /// A tenant's demand on this replica.
     fn demand(&self, key: &DemandKey, now: Instant) -> Option<TenantDemand> {
         let band = self.bands.get(&Reverse(key.priority))?;
         let tenant = band.tenants.get(&key.tenant)?;
@@ -433,21 +454,13 @@ impl FlowQueue {
     pub fn priorities(&self, now: Instant) -> Vec<PriorityDemand> {
         let waiting = self.bands.iter().filter(|(_, band)| 0 < band.requests + band.elsewhere);
         let demands = waiting.map(|(&Reverse(priority), band)| {
-            let requests = band.requests + band.elsewhere;
-            let mut demand = PriorityDemand {
-                priority,
-                tenants: 0,
-                requests,
-                bytes: band.bytes,
-                oldest_at: now,
-            };
+            let (requests, bytes) = (band.requests + band.elsewhere, band.bytes);
+            let mut demand =
+                PriorityDemand { priority, tenants: 0, requests, bytes, oldest_at: now };
             for tenant in band.waiting() {
                 demand.tenants += 1;
-                let elsewhere = tenant.elsewhere.iter().filter(|(_, other)| 0 < other.requests);
-                demand.bytes += elsewhere.clone().map(|(_, other)| other.bytes).sum::<u64>();
-                let here = tenant.arrivals.first_key_value().map(|(_, at)| *at);
-                let oldest = elsewhere.map(|(_, other)| other.oldest_at).chain(here).min();
-                demand.oldest_at = demand.oldest_at.min(oldest.unwrap_or(now));
+                demand.bytes += tenant.waiting_elsewhere().map(|other| other.bytes).sum::<u64>();
+                demand.oldest_at = demand.oldest_at.min(tenant.oldest_at().unwrap_or(now));
             }
             demand
         });
@@ -461,7 +474,7 @@ impl FlowQueue {
         [higher, self.bands.get(&Reverse(priority)).map_or(0, waiting)]
     }
 
-    /// Learns what waits of a tenant on the replica that began at `replica`.
+    /// Records a tenant's demand on another replica, which is known by its start time.
     pub fn hear(&mut self, replica: u64, key: &DemandKey, demand: &TenantDemand, now: Instant) {
         let band = self.band(key.priority);
         let since = now.saturating_duration_since(demand.next_at);
@@ -507,12 +520,9 @@ impl FlowQueue {
     pub fn forget(&mut self, replica: u64) {
         for band in self.bands.values_mut() {
             let of_replica = |(other, _): &(u64, ElsewhereDemand)| *other == replica;
-            let knows: Vec<_> = band
-                .tenants_by_name()
-                .into_iter()
-                .filter(|(_, tenant)| tenant.elsewhere.iter().any(of_replica))
-                .map(|(name, _)| Arc::clone(name))
-                .collect();
+            let mut tenants = band.tenants_by_name();
+            tenants.retain(|(_, tenant)| tenant.elsewhere.iter().any(of_replica));
+            let knows: Vec<_> = tenants.into_iter().map(|(name, _)| Arc::clone(name)).collect();
             for name in knows {
                 let gone = band.edit(&name, |tenant| {
                     let gone = tenant.elsewhere.extract_if(.., |other| of_replica(other));
@@ -542,35 +552,9 @@ impl RequestLimits {
     }
 }
 
-/// Steps of one [`FlowQueue::release`]: a microsecond each.
-const STEPS_MAX: u32 = 256;
-
-/// A request gives way for so long to requests on other replicas that do not go. Replicas hear of each other every few
-/// milliseconds, so a longer wait means that they disagree.
-const GIVES_WAY_MAX: Duration = Duration::from_millis(100);
-
-/// The share of the pool's room by which urgent requests may exceed it.
-const BORROWED_MAX: f64 = 0.01;
-
 fn count(requests: u64) -> f64 {
     f64::from(u32::try_from(requests).unwrap_or(u32::MAX))
 }
-
-/// How many running requests may be ended: those of priorities below 0.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EvictableCounts {
-    pub here: u64,
-    /// On the replicas before this one, in an order that is the same for all.
-    pub before: u64,
-    /// On all replicas.
-    pub all: u64,
-}
-
-/// Requests of priority 0 and above wait this long before others end for them: many find room sooner.
-pub const EVICTION_GRACE: Duration = Duration::from_millis(200);
-
-/// Between two looks for requests that have waited for so long.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {

@@ -17,7 +17,7 @@ pub struct WaitingRequest {
     pub tenant: Arc<str>,
     pub bytes: u64,
     pub arrived_at: Instant,
-    /// How long its prompt takes to read, at the endpoint that holds most of it; zero where the order does not go by it.
+    /// How long its prompt takes to read, at the endpoint that holds most of it; zero if the ordering ignores it.
     pub reading: Duration,
     /// When its client wants the first token.
     pub wanted_at: Option<Instant>,
@@ -37,7 +37,7 @@ pub struct DemandKey {
     pub tenant: Arc<str>,
 }
 
-/// What waits of a tenant on one replica, and how much that replica served.
+/// A tenant's waiting requests on one replica, and how much that replica has served it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TenantDemand {
     pub requests: u64,
@@ -54,7 +54,7 @@ pub struct TenantDemand {
     pub last_turn_at: Option<Instant>,
 }
 
-/// What waits of one priority on all replicas.
+/// The waiting requests of one priority on all replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PriorityDemand {
     pub priority: i32,

@@ -2,6 +2,7 @@
 
 use std::{
     cmp::Ordering,
+    f64::consts::LN_2,
     time::{Duration, Instant},
 };
 
@@ -50,7 +51,11 @@ impl ServiceLevel {
     }
 }
 
-const LN_2: f64 = std::f64::consts::LN_2;
+impl Default for ServiceLevel {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
 
 impl ServiceClock {
     pub(super) fn new(began_at: Instant, half_life: Duration) -> Self {

@@ -58,9 +58,9 @@ pub enum Fairness {
 /// What counts beside the turns that a tenant has had.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TurnPriority {
-    /// Turns as which a second of waiting counts.
+    /// A second of waiting counts as this many turns.
     pub turns_per_second: f64,
-    /// After so long without one, the next request counts as the first.
+    /// After this long without a turn, the next request counts as the first.
     pub inactivity: Duration,
 }
 
@@ -135,7 +135,7 @@ impl FlowSettings {
         self.bands.get(&priority).unwrap_or(default)
     }
 
-    /// The saturation from which on requests of `priority` wait. `round` counts decisions: a limit that lets some
+    /// The saturation at which requests of `priority` wait. `round` counts decisions: a limit that lets some
     /// requests pass does so in some rounds.
     pub fn ceiling(&self, priority: i32, saturation: f64, round: u64) -> f64 {
         match &self.usage_limit {
@@ -179,7 +179,7 @@ impl FlowSettings {
                 }
                 lowest + (f64::from(priority) - least) / range * (highest - lowest)
             }
-            Holdback::Explicit(ceilings) => explicit(ceilings, priority),
+            Holdback::Explicit(ceilings) => ceilings.get(&priority).copied().unwrap_or(0.0),
         }
     }
 
@@ -197,8 +197,4 @@ impl FlowSettings {
         let period = period as u64;
         if round.is_multiple_of(period) { 1.0 } else { 0.0 }
     }
-}
-
-fn explicit(ceilings: &BTreeMap<i32, f64>, priority: i32) -> f64 {
-    ceilings.get(&priority).copied().unwrap_or(0.0)
 }

@@ -1,4 +1,4 @@
-//! What waits of one tenant, here and on other replicas, and when it is its turn.
+//! The waiting requests of one tenant, here and on other replicas, and when it is its turn.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +30,7 @@ pub(super) struct RequestTurn {
 }
 
 /// A tenant of one priority.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Tenant {
     pub(super) waiting: BTreeMap<RequestTurn, QueueTicket>,
     /// When each request here came, by its arrival.
@@ -53,7 +53,7 @@ pub(super) struct Tenant {
     pub(super) changed: u64,
 }
 
-/// What waits of a tenant on another replica.
+/// A tenant's waiting requests on another replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ElsewhereDemand {
     pub(super) requests: u64,
@@ -77,26 +77,8 @@ pub(super) enum NextRequest {
     Elsewhere(usize),
 }
 
-/// A tenant that was served less than this is forgotten when nothing of it waits.
+/// A tenant that was served less than this is forgotten when it has no waiting request.
 const SERVED_FORGOTTEN: f64 = 0.05;
-
-impl Default for Tenant {
-    fn default() -> Self {
-        Self {
-            waiting: BTreeMap::new(),
-            arrivals: BTreeMap::new(),
-            bytes: 0,
-            elsewhere: Vec::new(),
-            served: ServiceLevel::NONE,
-            released: 0,
-            last_turn_at: None,
-            forfeited: ServiceLevel::NONE,
-            reserved: ServiceLevel::NONE,
-            turn: None,
-            changed: 0,
-        }
-    }
-}
 
 impl ElsewhereDemand {
     /// When its next request is due for which no room is set aside.
@@ -110,6 +92,17 @@ impl Tenant {
     /// Whether anything waits here.
     pub(super) fn waits_here(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    /// Its demands on the other replicas where it has waiting requests.
+    pub(super) fn waiting_elsewhere(&self) -> impl Iterator<Item = &ElsewhereDemand> {
+        self.elsewhere.iter().map(|(_, demand)| demand).filter(|demand| 0 < demand.requests)
+    }
+
+    /// When its oldest request on any replica arrived.
+    pub(super) fn oldest_at(&self) -> Option<Instant> {
+        let here = self.arrivals.first_key_value().map(|(_, at)| *at);
+        self.waiting_elsewhere().map(|demand| demand.oldest_at).chain(here).min()
     }
 
     /// The next request and when it is due.
@@ -136,9 +129,7 @@ impl Tenant {
     /// The turns that the tenant has had and its oldest request's time of arrival, which stands for how long it has
     /// waited: in thousandths of a turn, so that the lowest is next.
     fn turns(&self, priority: TurnPriority, clock: ServiceClock) -> i64 {
-        let here = self.arrivals.first_key_value().map(|(_, at)| *at);
-        let waiting = self.elsewhere.iter().filter(|(_, demand)| 0 < demand.requests);
-        let oldest = waiting.map(|(_, demand)| demand.oldest_at).chain(here).min();
+        let oldest = self.oldest_at();
         let arrived_after = oldest.map_or(Duration::ZERO, |at| clock.since_began(at));
         let last_turn_at = self.elsewhere.iter().filter_map(|(_, demand)| demand.last_turn_at);
         let last_turn_at = last_turn_at.chain(self.last_turn_at).max();
@@ -147,10 +138,7 @@ impl Tenant {
         });
         let elsewhere: u64 = self.elsewhere.iter().map(|(_, demand)| demand.released).sum();
         let turns = if is_active { self.released + elsewhere } else { 0 };
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "a conversion from float to int saturates"
-        )]
+        #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
         let waiting = (arrived_after.as_secs_f64() * priority.turns_per_second * 1000.0) as i64;
         waiting.saturating_sub(i64::try_from(turns.saturating_mul(1000)).unwrap_or(i64::MAX))
     }

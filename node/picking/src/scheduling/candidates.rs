@@ -10,7 +10,8 @@ use crate::endpoints::{Member, View};
 
 /// The candidates of one pick, in memory that picks reuse.
 ///
-/// Endpoints that fail or sleep are set aside, before any plugin runs: they serve only what nobody else can.
+/// Endpoints that fail or sleep are set aside, before any plugin runs: they get only requests that
+/// no other endpoint can serve.
 #[derive(Debug, Default)]
 pub struct Candidates {
     usual: Vec<Candidate>,
@@ -24,7 +25,8 @@ impl Candidates {
         self.slow_down_new(view, times.0);
     }
 
-    /// The same, new endpoints included whatever they have to read: replicas must agree on the room of the pool.
+    /// The same, but keeps new endpoints however much they have to read: replicas must agree on how
+    /// much room the pool has.
     pub fn find_serving(
         &mut self,
         view: &View,
@@ -50,8 +52,8 @@ impl Candidates {
         keep(&|member| member.endpoint.in_flight.health().admits(now));
     }
 
-    /// Has new endpoints wait for their next request while they have more to read than any other. They have nothing cached
-    /// and few requests, so that scorers of loads would send them all that come until they have as many as others.
+    /// Sets new endpoints aside while they have more to read than any other. They have nothing cached
+    /// and few requests, so scorers of loads would send them every request until they catch up.
     fn slow_down_new(&mut self, view: &View, now: Instant) {
         let Self { usual, set_aside } = self;
         let member = |candidate: Candidate| view.members.get(candidate.0 as usize);

@@ -143,31 +143,20 @@ impl World {
 
     pub fn context(&self) -> PickContext<'_> {
         let (matched, names) = (&self.matched, &self.names);
-        let prompt = self.prompt.map(|(blocks, block_tokens)| PromptMatch {
-            blocks,
-            block_tokens,
-            matched,
-            names,
-        });
+        let (blocks, block_tokens) = self.prompt.unwrap_or_default();
+        let prompt = self.prompt.map(|_| PromptMatch { blocks, block_tokens, matched, names });
         PickContext {
-            view: &self.view,
-            now: self.now,
-            load_age_max: LOAD_AGE_MAX,
             model: &self.model,
-            headers: &self.headers,
             prompt,
-            prompt_tokens: self.prompt_tokens.unwrap_or_else(|| {
-                self.prompt.map_or(0, |(blocks, block_tokens)| blocks * block_tokens)
-            }),
+            prompt_tokens: self.prompt_tokens.unwrap_or(blocks * block_tokens),
             has_media: self.has_media,
             sessions: SessionMatches { bindings: &self.sessions, served: &self.served },
-            set_aside: &[],
             peer: self.peer,
             topology: &self.topology,
             priority: self.priority,
             draw: self.draw,
-            noise: super::NOISE,
             speeds: self.speeds,
+            ..PickContext::new(&self.view, (self.now, LOAD_AGE_MAX), &self.headers)
         }
     }
 

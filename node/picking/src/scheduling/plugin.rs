@@ -41,7 +41,7 @@ pub struct PickContext<'a> {
     pub topology: &'a TopologyLabels,
     /// Below 0, the request may be refused when the pool is saturated.
     pub priority: i32,
-    /// A number drawn for this pick, for plugins that choose by lot.
+    /// A number drawn for this pick, for plugins that choose at random.
     pub draw: u64,
     /// Sums of scores within this fraction of the best are equally good.
     pub noise: f64,
@@ -204,7 +204,8 @@ pub trait Scorer: Send + Sync + fmt::Debug {
     /// length of `candidates` and comes filled with 0.0.
     fn score(&self, context: &PickContext<'_>, candidates: &[Candidate], scores: &mut [f64]);
 
-    /// The fraction by which scores differ that mean nothing. Of a profile's scorers the finest decides for all.
+    /// Scores that differ by less than this fraction count as equal. A profile uses the smallest
+    /// fraction of its scorers.
     fn noise(&self) -> f64 {
         NOISE
     }

@@ -110,7 +110,13 @@ impl Profile {
         scratch.begin(candidates);
         self.filter(context, scratch)?;
         self.score(context, scratch);
-        self.choose(context, random, scratch);
+        scratch.ranking.clear();
+        let pairs = scratch.kept.iter().zip(&scratch.totals);
+        scratch.ranking.extend(pairs.map(|(&candidate, &score)| Scored { candidate, score }));
+        let context = &PickContext { noise: self.noise(), ..*context };
+        let started = scratch.started();
+        self.picker.plugin.pick(context, &mut scratch.ranking, random, &mut scratch.picked);
+        scratch.finished(started);
         let unpicked = || NoEndpoint::Unpicked { by: Arc::clone(&self.picker.name) };
         scratch.picked.first().copied().ok_or_else(unpicked)
     }
@@ -150,22 +156,6 @@ impl Profile {
             }
         }
         scratch.scores = rows;
-    }
-
-    /// Leaves the picker's choice in `scratch.picked`.
-    fn choose(
-        &self,
-        context: &PickContext<'_>,
-        random: &mut fastrand::Rng,
-        scratch: &mut ProfileScratch,
-    ) {
-        scratch.ranking.clear();
-        let pairs = scratch.kept.iter().zip(&scratch.totals);
-        scratch.ranking.extend(pairs.map(|(&candidate, &score)| Scored { candidate, score }));
-        let context = &PickContext { noise: self.noise(), ..*context };
-        let started = scratch.started();
-        self.picker.plugin.pick(context, &mut scratch.ranking, random, &mut scratch.picked);
-        scratch.finished(started);
     }
 }
 

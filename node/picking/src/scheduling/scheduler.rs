@@ -16,13 +16,8 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// A scheduler whose every request is served by one profile.
-    pub fn new(profile: Profile) -> Self {
-        Self { profiles: vec![profile], handler: Handler::Single, screeners: Vec::new() }
-    }
-
-    /// A scheduler with several profiles, to whose positions `handler` refers.
-    pub fn with_profiles(
+    /// `handler` refers to `profiles` by their positions.
+    pub fn new(
         profiles: Vec<Profile>,
         handler: Handler,
         screeners: Vec<Named<dyn Filter>>,
@@ -166,20 +161,18 @@ impl<'s> Decision<'s> {
 
     /// The endpoint that reads the prompt, if it is another one.
     pub fn prefill(&self) -> Option<Candidate> {
-        let Handler::Disaggregated(stages) = &self.scheduler.handler else { return None };
-        let picked = self.picked_by(stages.prefill.as_ref()?.profile).first().copied();
+        let picked = self.picked_by(self.stages()?.prefill.as_ref()?.profile).first().copied();
         picked.filter(|&prefill| prefill != self.first)
     }
 
-    /// Whether a scorer goes by the [`RequestCost`](super::RequestCost), which explains the pick then.
+    /// Whether a scorer uses the [`RequestCost`](super::RequestCost), which then explains the pick.
     pub fn goes_by_cost(&self) -> bool {
         self.profile.scorers.iter().any(|weighted| weighted.scorer.plugin.goes_by_cost())
     }
 
     /// How the endpoint that reads the prompt was picked, if it is another one.
     pub fn of_prefill(&self) -> Option<Self> {
-        let Handler::Disaggregated(stages) = &self.scheduler.handler else { return None };
-        let (first, number) = (self.prefill()?, stages.prefill.as_ref()?.profile);
+        let (first, number) = (self.prefill()?, self.stages()?.prefill.as_ref()?.profile);
         let (profile, primary) =
             (self.scheduler.profiles.get(number)?, self.scratch.profiles.get(number)?);
         Some(Self { first, profile, number, primary, ..*self })
@@ -187,16 +180,23 @@ impl<'s> Decision<'s> {
 
     /// The endpoints that encode the images of the prompt, if there are any for that.
     pub fn encoders(&self) -> &'s [Candidate] {
-        let Handler::Disaggregated(stages) = &self.scheduler.handler else { return &[] };
-        stages.encode.as_ref().map_or(&[], |stage| self.picked_by(stage.profile))
+        let encode = self.stages().and_then(|stages| stages.encode.as_ref());
+        encode.map_or(&[], |stage| self.picked_by(stage.profile))
     }
 
     /// The stages that got endpoints of their own; `None` without a plugin that splits requests.
     pub fn split(&self) -> Option<SplitStages<'s>> {
-        let Handler::Disaggregated(stages) = &self.scheduler.handler else { return None };
-        let Disaggregation { plugin_type, name, .. } = stages;
+        let Disaggregation { plugin_type, name, .. } = self.stages()?;
         let (encode, prefill) = (!self.encoders().is_empty(), self.prefill().is_some());
         Some(SplitStages { plugin_type, name, encode, prefill })
+    }
+
+    fn stages(&self) -> Option<&'s Disaggregation> {
+        if let Handler::Disaggregated(stages) = &self.scheduler.handler {
+            Some(stages)
+        } else {
+            None
+        }
     }
 
     fn picked_by(&self, profile: usize) -> &'s [Candidate] {

@@ -65,7 +65,7 @@ impl ByHeader {
 }
 
 impl Disaggregation {
-    /// Has `run` pick by each profile that the request needs. A stage for which no endpoint is left
+    /// Calls `run` for each profile that the request needs. A stage for which no endpoint is left
     /// is served by the one that writes the answer.
     pub(super) fn run(
         &self,
@@ -135,7 +135,7 @@ pub const ROLE_LABEL: &str = "llm-d.ai/role";
 pub const OLDER_ROLE: &str = "both";
 
 impl ServingStage {
-    /// Whether `candidate` serves this stage. One without a role does everything, but for reading prompts and
+    /// Whether `candidate` serves this stage. One without a role does everything except reading prompts and
     /// encoding images for others.
     pub fn is_served_by(self, context: &PickContext<'_>, candidate: Candidate) -> bool {
         let Some(role) = context.label(candidate, ROLE_LABEL) else { return self == Self::Decode };

@@ -59,12 +59,13 @@ fn scheduler(filters: &[&[bool]], scorers: &[(&[f64], f64)]) -> Scheduler {
         scorer: named::<dyn Scorer>("fixed", Arc::new(FixedScores(scores.to_vec()))),
         weight: Weight::new(weight).unwrap(),
     };
-    Scheduler::new(Profile {
+    let profile = Profile {
         name: "default".to_owned(),
         filters: filters.iter().map(filter).collect(),
         scorers: scorers.iter().map(scorer).collect(),
         picker: named::<dyn Picker>("first", Arc::new(First)),
-    })
+    };
+    Scheduler::new(vec![profile], Handler::Single, Vec::new())
 }
 
 /// Who was chosen, and the totals by position.

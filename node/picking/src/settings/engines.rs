@@ -35,6 +35,17 @@ pub enum CacheInfo {
     AnyOf(Vec<Self>),
 }
 
+impl CacheInfo {
+    /// In these two labels of `series`.
+    pub fn labels(series: MetricSpec, block_tokens: &str, blocks: &str) -> Self {
+        Self::Labels {
+            series,
+            block_tokens_label: block_tokens.into(),
+            blocks_label: blocks.into(),
+        }
+    }
+}
+
 /// The engines of a pool, and the endpoint labels that name them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetricsExtractor {
@@ -72,14 +83,8 @@ const TRITON_PORT: u16 = 8002;
 /// The engines that are known without configuration.
 fn known_engines() -> BTreeMap<String, EngineMetrics> {
     let named = |name: &str| Some(MetricSpec::named(name));
-    let labels = |series: &str, block_tokens_label: &str, blocks_label: &str| CacheInfo::Labels {
-        series: MetricSpec::named(series),
-        block_tokens_label: block_tokens_label.to_owned(),
-        blocks_label: blocks_label.to_owned(),
-    };
+    let labels = |name, tokens, blocks| CacheInfo::labels(MetricSpec::named(name), tokens, blocks);
     let vllm = EngineMetrics {
-        path: None,
-        port: None,
         waiting_requests: named("vllm:num_requests_waiting"),
         running_requests: named("vllm:num_requests_running"),
         // The second is vLLM's name for it until v0.10.
@@ -88,23 +93,19 @@ fn known_engines() -> BTreeMap<String, EngineMetrics> {
             .into(),
         lora: named("vllm:lora_requests_info"),
         cache: labels("vllm:cache_config_info", "block_size", "num_gpu_blocks"),
+        ..EngineMetrics::default()
     };
     let atom = EngineMetrics {
-        path: None,
-        port: None,
         waiting_requests: named("atom:num_requests_waiting"),
         running_requests: named("atom:num_requests_running"),
         kv_used_ratio: vec![MetricSpec::named("atom:kv_cache_usage_perc")],
-        lora: None,
         cache: labels("atom:cache_config_info", "block_size", "num_gpu_blocks"),
+        ..EngineMetrics::default()
     };
     let sglang = EngineMetrics {
-        path: None,
-        port: None,
         waiting_requests: named("sglang:num_queue_reqs"),
         running_requests: named("sglang:num_running_reqs"),
         kv_used_ratio: vec![MetricSpec::named("sglang:token_usage")],
-        lora: None,
         // The second is SGLang's way until 0.5.11.
         cache: CacheInfo::AnyOf(vec![
             CacheInfo::Values {
@@ -113,19 +114,19 @@ fn known_engines() -> BTreeMap<String, EngineMetrics> {
             },
             labels("sglang:cache_config_info", "page_size", "num_pages"),
         ]),
+        ..EngineMetrics::default()
     };
     let trtllm = EngineMetrics {
         // At /metrics it has statistics in JSON.
         path: Some("/prometheus/metrics"),
-        port: None,
         waiting_requests: named("trtllm_num_requests_waiting"),
         running_requests: named("trtllm_num_requests_running"),
         kv_used_ratio: vec![MetricSpec::named("trtllm_kv_cache_utilization")],
-        lora: None,
         cache: CacheInfo::Values {
             block_tokens: named("trtllm_kv_cache_tokens_per_block"),
             blocks: named("trtllm_kv_cache_max_blocks"),
         },
+        ..EngineMetrics::default()
     };
     let triton = EngineMetrics {
         port: Some(TRITON_PORT),
@@ -153,16 +154,15 @@ fn triton_tensorrt_llm() -> EngineMetrics {
     let requests = |value| labelled("nv_trt_llm_request_metrics", "request_type", value);
     let cache = |value| labelled("nv_trt_llm_kv_cache_block_metrics", "kv_cache_block_type", value);
     EngineMetrics {
-        path: None,
         port: Some(TRITON_PORT),
         waiting_requests: Some(requests("waiting")),
         running_requests: Some(requests("scheduled")),
         kv_used_ratio: vec![cache("fraction")],
-        lora: None,
         cache: CacheInfo::Values {
             block_tokens: Some(cache("tokens_per")),
             blocks: Some(cache("max")),
         },
+        ..EngineMetrics::default()
     }
 }
 

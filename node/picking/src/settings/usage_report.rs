@@ -73,12 +73,9 @@ impl UsageReport {
 }
 
 impl UsageField {
-    /// As llm-d-router has it, a count that the server did not report is 0, but for cached tokens.
+    /// As in llm-d-router, a count that the server did not report is 0, except for cached tokens.
     fn value(self, known: &dyn Fn(Self) -> Option<u64>) -> Option<f64> {
-        #[expect(
-            clippy::cast_precision_loss,
-            reason = "responses are far shorter than 2^52 tokens"
-        )]
+        #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 tokens")]
         let found = known(self).map(|tokens| tokens as f64);
         match self {
             Self::PromptTokens | Self::CompletionTokens | Self::TotalTokens => {

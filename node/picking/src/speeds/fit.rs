@@ -35,7 +35,7 @@ impl LeastSquares {
         Self { assumed, products: [[0.0; PARTS]; PARTS], times: [0.0; PARTS] }
     }
 
-    /// Learns that `parts` took so many seconds. Of less than full `certainty` it counts as a part of an observation.
+    /// Learns that `parts` took `seconds`. With a `certainty` below 1, the observation counts less.
     ///
     /// The longer it took or should have taken, the more it may be wrong by: a long prompt that was cached unexpectedly
     /// must not outweigh hundreds of others.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::scheduling::fixture::{World, unsampled};
 
-/// Has each engine read prompts of many lengths, one after the other, at so many seconds a token, and returns what was
+/// Makes each engine read prompts of many lengths, one after the other, at so many seconds a token, and returns what was
 /// learned.
 fn learned(paces: &[f64]) -> (PoolSpeeds, Vec<f64>) {
     let rows: Vec<_> = paces.iter().map(|_| unsampled()).collect();

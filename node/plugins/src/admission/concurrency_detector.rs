@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use convoy_notation::document::{Fault, Mapping};
+use convoy_notation::document::{Fault, Mapping, NumberRange};
 use convoy_picking::{
     admission::{PoolRoom, SaturationDetector},
     registry::{Plugin, PluginRole},
@@ -12,17 +12,12 @@ use convoy_picking::{
 
 use crate::{first_token::tokens_ahead, keep_if_any};
 
-pub(crate) const TYPE: &str = "concurrency-detector";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let requests_max = f64::from(parameters.count("maxConcurrency", 1)?.unwrap_or(100));
     let tokens_max = f64::from(parameters.count("maxTokenConcurrency", 1)?.unwrap_or(1_000_000));
-    let headroom = parameters.number("headroom")?.unwrap_or(0.0);
-    if headroom < 0.0 {
-        return Err(parameters.refuse("headroom", "a number from 0 on"));
-    }
-    let (requests_max, tokens_max) = match parameters.text("concurrencyMode")?.unwrap_or("requests")
-    {
+    let headroom = parameters.number_in("headroom", NumberRange::FromZero, 0.0)?;
+    let mode = parameters.text("concurrencyMode")?.unwrap_or("requests");
+    let (requests_max, tokens_max) = match mode {
         "requests" => (Some(requests_max), None),
         "tokens" => (None, Some(tokens_max)),
         "hybrid" => (Some(requests_max), Some(tokens_max)),

@@ -12,8 +12,6 @@ use convoy_picking::{
 
 use crate::first_token::{self, NO_PREDICTOR};
 
-pub(crate) const TYPE: &str = "latency-slo-admitter";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Plugin {
     parameters.ignore("latencyPredictionInfoProducerName", NO_PREDICTOR);
     let admitter = PluginRole::Admitter(Arc::new(LatencySloAdmitter));

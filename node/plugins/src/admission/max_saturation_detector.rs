@@ -9,8 +9,6 @@ use convoy_picking::{
     scheduling::ServingStage,
 };
 
-pub(crate) const TYPE: &str = "max-saturation-detector";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let mut detectors: Vec<String> = Vec::new();
     for node in parameters.list("detectors")? {
@@ -21,9 +19,8 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
         detectors.push(name.to_owned());
     }
     if detectors.is_empty() {
-        return Err(
-            parameters.refuse("detectors", "a list of detectors, such as [utilization-detector]")
-        );
+        let expected = "a list of detectors, such as [utilization-detector]";
+        return Err(parameters.refuse("detectors", expected));
     }
     let mut stages = BTreeMap::new();
     for (detector, node) in parameters.mapping("stages")?.into_entries() {

@@ -3,25 +3,19 @@
 use convoy_picking::registry::{Build, PluginType};
 
 pub(super) const PLUGINS: &[PluginType] = &[
-    (utilization_detector::TYPE, Build::Read(utilization_detector::build)),
-    (concurrency_detector::TYPE, Build::Read(concurrency_detector::build)),
-    (reading_detector::TYPE, Build::Read(reading_detector::build)),
-    (max_saturation_detector::TYPE, Build::Read(max_saturation_detector::build)),
-    (probabilistic_admitter::TYPE, Build::Read(probabilistic_admitter::build)),
-    (latency_slo_admitter::TYPE, Build::Ignoring(latency_slo_admitter::build)),
-    (tenant_limiter::TYPE, Build::Read(tenant_limiter::build)),
+    ("utilization-detector", Build::Read(utilization_detector::build)),
+    ("concurrency-detector", Build::Read(concurrency_detector::build)),
+    ("reading-detector", Build::Read(reading_detector::build)),
+    ("max-saturation-detector", Build::Read(max_saturation_detector::build)),
+    ("probabilistic-admitter", Build::Read(probabilistic_admitter::build)),
+    ("latency-slo-admitter", Build::Ignoring(latency_slo_admitter::build)),
+    ("tenant-limiter", Build::Read(tenant_limiter::build)),
 ];
 
-pub(super) mod utilization_detector;
-
 mod concurrency_detector;
-
-mod reading_detector;
-
-mod max_saturation_detector;
-
-mod probabilistic_admitter;
-
 mod latency_slo_admitter;
-
+mod max_saturation_detector;
+mod probabilistic_admitter;
+mod reading_detector;
 mod tenant_limiter;
+mod utilization_detector;

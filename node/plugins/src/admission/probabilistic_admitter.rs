@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use convoy_notation::document::{Fault, Mapping};
+use convoy_notation::document::{Fault, Mapping, NumberRange};
 use convoy_picking::{
     admission::Admitter,
     registry::{Plugin, PluginRole},
@@ -11,14 +11,9 @@ use convoy_picking::{
 
 use crate::chance;
 
-pub(crate) const TYPE: &str = "probabilistic-admitter";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let waiting_max = f64::from(parameters.count("queueDepthThreshold", 1)?.unwrap_or(5));
-    let mut above_zero = |key, default| match parameters.number(key)?.unwrap_or(default) {
-        number if 0.0 < number => Ok(number),
-        _ => Err(parameters.refuse(key, "a number above 0")),
-    };
+    let mut above_zero = |key, default| parameters.number_in(key, NumberRange::AboveZero, default);
     let kv_used_max = above_zero("kvCacheUtilThreshold", 0.8)?;
     let power = above_zero("power", 5.0)?;
     let factor = above_zero("k", 300.0)?;

@@ -10,8 +10,6 @@ use convoy_picking::{
     scheduling::{Candidate, PickContext},
 };
 
-pub(crate) const TYPE: &str = "reading-detector";
-
 /// Enough for the next prompt to arrive before an engine runs out of work.
 const BACKLOG_MAX: Duration = Duration::from_millis(50);
 

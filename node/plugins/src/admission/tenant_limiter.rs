@@ -8,8 +8,6 @@ use convoy_picking::{
     settings::{MeterLimits, TenantLimits, TenantSettings},
 };
 
-pub(crate) const TYPE: &str = "tenant-limiter";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let default = limits(parameters.mapping("default")?, TenantLimits::default())?;
     let mut settings = TenantSettings { default, ..TenantSettings::default() };

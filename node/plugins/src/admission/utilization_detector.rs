@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use convoy_notation::document::{Fault, Mapping};
+use convoy_notation::document::{Fault, Mapping, NumberRange};
 use convoy_picking::{
     admission::{LimitedDetector, PoolRoom, SaturationDetector, SaturationLimits},
     registry::{Plugin, PluginRole},
@@ -12,19 +12,13 @@ use convoy_picking::{
 
 use crate::keep_if_any;
 
-pub(crate) const TYPE: &str = "utilization-detector";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    let default = UtilizationDetector::default();
-    let waiting_max = parameters.count("queueDepthThreshold", 1)?;
-    let kv_used_max = parameters.number("kvCacheUtilThreshold")?.unwrap_or(default.kv_used_max);
+    let waiting_max = parameters.count("queueDepthThreshold", 1)?.unwrap_or(5);
+    let kv_used_max = parameters.number("kvCacheUtilThreshold")?.unwrap_or(0.8);
     if !(0.0 < kv_used_max && kv_used_max <= 1.0) {
         return Err(parameters.refuse("kvCacheUtilThreshold", "a number above 0, up to 1"));
     }
-    let headroom = parameters.number("headroom")?.unwrap_or(0.0);
-    if headroom < 0.0 {
-        return Err(parameters.refuse("headroom", "a number from 0 on"));
-    }
+    let headroom = parameters.number_in("headroom", NumberRange::FromZero, 0.0)?;
     let ignores_unknown = match parameters.text("stalenessPolicy")?.unwrap_or("saturated") {
         "saturated" => false,
         "ignore" => true,
@@ -32,7 +26,7 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     };
     parameters.text("inFlightLoadProducerName")?;
     let detector = Arc::new(UtilizationDetector {
-        waiting_max: waiting_max.unwrap_or(default.waiting_max),
+        waiting_max,
         kv_used_max,
         load_age_max: parameters.duration("metricsStalenessThreshold")?,
         headroom,
@@ -56,21 +50,9 @@ struct UtilizationDetector {
     ignores_unknown: bool,
 }
 
-impl Default for UtilizationDetector {
-    fn default() -> Self {
-        Self {
-            waiting_max: 5,
-            kv_used_max: 0.8,
-            load_age_max: None,
-            headroom: 0.0,
-            ignores_unknown: false,
-        }
-    }
-}
-
 impl UtilizationDetector {
-    /// The endpoint's load as a share of its limits; `None` if it is unknown. An engine without one of the series is as
-    /// full as the other one says: if a series that does not exist made it full, it would be so for ever.
+    /// The endpoint's load as a share of its limits; `None` if it is unknown. If an engine lacks one of
+    /// the two series, the other decides: otherwise it would count as full for ever.
     fn utilization(&self, context: &PickContext<'_>, candidate: Candidate) -> Option<f64> {
         let age_max = self.load_age_max.unwrap_or(context.load_age_max);
         let load = context.member(candidate)?.load(context.now, age_max)?;
@@ -84,19 +66,15 @@ impl SaturationDetector for UtilizationDetector {
     fn saturation(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> f64 {
         let (mut sum, mut count) = (0.0, 0_u32);
         for &candidate in candidates {
-            let Some(utilization) = self.utilization(context, candidate) else {
-                if !self.ignores_unknown {
-                    sum += 1.0;
-                    count += 1;
-                }
-                continue;
-            };
-            sum += utilization;
-            count += 1;
+            let utilization = self.utilization(context, candidate);
+            if utilization.is_some() || !self.ignores_unknown {
+                sum += utilization.unwrap_or(1.0);
+                count += 1;
+            }
         }
         match (candidates, count) {
             ([], _) => 1.0,
-            // Nobody knows, and that is to be ignored.
+            // All loads are unknown, and unknown loads are ignored.
             (_, 0) => 0.0,
             (_, count) => sum / f64::from(count),
         }

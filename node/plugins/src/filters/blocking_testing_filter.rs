@@ -5,7 +5,7 @@
 //! can stop the process, so it is never built by default, and it requires a parameter that limits
 //! the duration.
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use convoy_notation::{
     document::{Fault, Mapping},
@@ -16,8 +16,6 @@ use convoy_picking::{
     scheduling::{Candidate, Filter, PickContext},
 };
 
-pub(crate) const TYPE: &str = "blocking-testing-filter";
-
 /// The request header that holds a duration, such as `10s`.
 const HEADER: &str = "test-epp-block";
 
@@ -26,7 +24,7 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let expected =
         "a duration such as 10s, if this is a test of the watchdog; else remove the plugin";
     let blocks_max = parameters.required("blocksAtMost", blocks_max, expected)?;
-    Ok(PluginRole::Filter(Arc::new(BlockingTestingFilter { blocks_max })).into())
+    Ok(PluginRole::filter(BlockingTestingFilter { blocks_max }).into())
 }
 
 #[derive(Debug)]

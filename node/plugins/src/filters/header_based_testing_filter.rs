@@ -1,23 +1,18 @@
 //! `header-based-testing-filter`: keeps only the endpoints that a request header lists, for
 //! conformance tests.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::net::{IpAddr, SocketAddr};
 
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, Filter, PickContext},
 };
 
-pub(crate) const TYPE: &str = "header-based-testing-filter";
-
 /// The request header that lists `ip` or `ip:port` entries, with commas between.
 const HEADER: &str = "test-epp-endpoint-selection";
 
 pub(crate) fn build() -> Plugin {
-    PluginRole::Filter(Arc::new(HeaderBasedTestingFilter)).into()
+    PluginRole::filter(HeaderBasedTestingFilter).into()
 }
 
 /// Keeps the listed endpoints, in the header's order and one for each IP address. Without the

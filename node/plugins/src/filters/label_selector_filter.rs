@@ -1,8 +1,6 @@
 //! `label-selector-filter`: keeps the endpoints whose labels match. `by-label-selector` is an older
 //! name of it, and `by-label` an older form.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -10,24 +8,17 @@ use convoy_picking::{
     selector::LabelSelector,
 };
 
-pub(crate) const TYPE: &str = "label-selector-filter";
-pub(crate) const OLDER_NAME: &str = "by-label-selector";
-pub(crate) const BY_LABEL: &str = "by-label";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let selector = LabelSelector::read(parameters)?;
-    Ok(PluginRole::Filter(Arc::new(LabelSelectorFilter { selector })).into())
+    Ok(PluginRole::filter(LabelSelectorFilter { selector }).into())
 }
 
 pub(crate) fn by_label(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    let key = parameters.text("label")?.filter(|label| !label.is_empty());
-    let key = parameters.required("label", key, "the name of a label")?;
-    let values = parameters.list("validValues")?;
-    let values: Result<Vec<_>, _> =
-        values.iter().map(|value| value.text().map(str::to_owned)).collect();
+    let key = parameters.required_name("label", "the name of a label")?;
+    let values = parameters.texts("validValues")?;
     let or_missing = parameters.flag("allowsNoLabel")?.unwrap_or(false);
-    let selector = LabelSelector::one_of(key, values?, or_missing);
-    Ok(PluginRole::Filter(Arc::new(LabelSelectorFilter { selector })).into())
+    let selector = LabelSelector::one_of(key, values, or_missing);
+    Ok(PluginRole::filter(LabelSelectorFilter { selector }).into())
 }
 
 #[derive(Debug)]

@@ -1,9 +1,7 @@
 //! `prefix-cache-affinity-filter`: keeps the endpoints that hold most of the prompt, unless they are
 //! much slower to answer than others.
 
-use std::sync::Arc;
-
-use convoy_notation::document::{Fault, Mapping};
+use convoy_notation::document::{Fault, Mapping, NumberRange};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, Filter, PickContext},
@@ -11,21 +9,13 @@ use convoy_picking::{
 
 use crate::{chance, first_token};
 
-pub(crate) const TYPE: &str = "prefix-cache-affinity-filter";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let share_min = parameters.number("affinityThreshold")?.unwrap_or(0.8);
     if 1.0 < share_min {
         return Err(parameters.refuse("affinityThreshold", "a number of at most 1"));
     }
-    let explores = parameters.number("explorationProbability")?.unwrap_or(0.0);
-    if !(0.0..=1.0).contains(&explores) {
-        return Err(parameters.refuse("explorationProbability", "a number from 0 to 1"));
-    }
-    let delay_max_ms = parameters.number("maxTTFTPenaltyMs")?.unwrap_or(18_000.0);
-    if delay_max_ms < 0.0 {
-        return Err(parameters.refuse("maxTTFTPenaltyMs", "a number from 0 on"));
-    }
+    let explores = parameters.number_in("explorationProbability", NumberRange::ZeroToOne, 0.0)?;
+    let delay_max_ms = parameters.number_in("maxTTFTPenaltyMs", NumberRange::FromZero, 18_000.0)?;
     let source = parameters.text("ttftSource")?.unwrap_or("prefillThroughput");
     let rate = parameters.number("peakPrefillThroughput")?.unwrap_or(15_928.0);
     let rate = match source {
@@ -44,7 +34,7 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let producer = parameters.text("prefixMatchInfoProducerName")?.map(str::to_owned);
     let filter =
         PrefixCacheAffinityFilter { share_min, explores, delay_max_s: delay_max_ms / 1000.0, rate };
-    let filter = PluginRole::Filter(Arc::new(filter));
+    let filter = PluginRole::filter(filter);
     Ok([filter, PluginRole::PrefixReader(producer), PluginRole::UnderWayReader].into())
 }
 

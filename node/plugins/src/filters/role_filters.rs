@@ -1,31 +1,13 @@
 //! `decode-filter`, `prefill-filter` and `encode-filter`: keep the endpoints whose label
 //! `llm-d.ai/role` names that stage of serving, alone or with others.
 
-use std::sync::Arc;
-
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, Filter, PickContext, ServingStage},
 };
 
-pub(crate) const DECODE: &str = "decode-filter";
-pub(crate) const PREFILL: &str = "prefill-filter";
-pub(crate) const ENCODE: &str = "encode-filter";
-
-pub(crate) fn decode() -> Plugin {
-    filter(ServingStage::Decode)
-}
-
-pub(crate) fn prefill() -> Plugin {
-    filter(ServingStage::Prefill)
-}
-
-pub(crate) fn encode() -> Plugin {
-    filter(ServingStage::Encode)
-}
-
-fn filter(stage: ServingStage) -> Plugin {
-    PluginRole::Filter(Arc::new(RoleFilter(stage))).into()
+pub(crate) fn build(stage: ServingStage) -> Plugin {
+    PluginRole::filter(RoleFilter(stage)).into()
 }
 
 #[derive(Debug)]

@@ -1,7 +1,5 @@
 //! `session-affinity-filter`: keeps the endpoint that served the session before, if it is there.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -11,15 +9,10 @@ use convoy_picking::{
 
 use crate::session;
 
-pub(crate) const TYPE: &str = "session-affinity-filter";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let settings = session::read(parameters)?;
-    Ok([
-        PluginRole::Filter(Arc::new(SessionAffinityFilter(settings.clone()))),
-        PluginRole::Session(settings),
-    ]
-    .into())
+    let filter = PluginRole::filter(SessionAffinityFilter(settings.clone()));
+    Ok([filter, PluginRole::Session(settings)].into())
 }
 
 #[derive(Debug)]

@@ -1,8 +1,6 @@
 //! `slo-headroom-tier-filter`: keeps the endpoints that would begin to answer as soon as the client wants.
 
-use std::sync::Arc;
-
-use convoy_notation::document::{Fault, Mapping};
+use convoy_notation::document::{Fault, Mapping, NumberRange};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, Filter, PickContext},
@@ -14,15 +12,10 @@ use crate::{
     keep_if_any,
 };
 
-pub(crate) const TYPE: &str = "slo-headroom-tier-filter";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    let explores = parameters.number("epsilonExploreNeg")?.unwrap_or(0.01);
-    if !(0.0..=1.0).contains(&explores) {
-        return Err(parameters.refuse("epsilonExploreNeg", "a number from 0 to 1"));
-    }
+    let explores = parameters.number_in("epsilonExploreNeg", NumberRange::ZeroToOne, 0.01)?;
     parameters.ignore("latencyPredictionInfoProducerName", NO_PREDICTOR);
-    let filter = PluginRole::Filter(Arc::new(SloHeadroomTierFilter { explores }));
+    let filter = PluginRole::filter(SloHeadroomTierFilter { explores });
     let plugin = Plugin::from([filter, PluginRole::PrefixReader(None), PluginRole::UnderWayReader]);
     Ok(Plugin { notices: vec![NO_PREDICTOR.to_owned()], ..plugin })
 }

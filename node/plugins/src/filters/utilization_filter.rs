@@ -1,7 +1,5 @@
 //! `utilization-filter`: keeps the endpoints whose load is within every limit.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -10,30 +8,26 @@ use convoy_picking::{
 
 use crate::keep_if_any;
 
-pub(crate) const TYPE: &str = "utilization-filter";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let mut limits = Vec::new();
     for condition in parameters.list("conditions")? {
         let mut condition = condition.mapping()?;
         let known = "active-requests, running-requests, waiting-queue or kv-cache-utilization";
-        let metric = condition.text("metric")?;
-        let metric = match condition.required("metric", metric, known)? {
+        let metric = match condition.required_text("metric", known)? {
             "active-requests" => Metric::Active,
             "running-requests" => Metric::Running,
             "waiting-queue" => Metric::Waiting,
             "kv-cache-utilization" => Metric::KvUsed,
             _ => return Err(condition.refuse("metric", known)),
         };
-        let highest = if metric == Metric::KvUsed { 1.0 } else { f64::MAX };
+        let (highest, expected) = if metric == Metric::KvUsed {
+            (1.0, "a number from 0 to 1")
+        } else {
+            (f64::MAX, "a number from 0 on")
+        };
         let most = condition.number("maxValue")?;
         let most = condition.required("maxValue", most, "the highest value to keep")?;
         if !(0.0..=highest).contains(&most) {
-            let expected = if metric == Metric::KvUsed {
-                "a number from 0 to 1"
-            } else {
-                "a number from 0 on"
-            };
             return Err(condition.refuse("maxValue", expected));
         }
         condition.finish()?;
@@ -45,8 +39,7 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let falls_back = parameters.flag("fallbackOnEmpty")?.unwrap_or(false);
     parameters.text("inFlightLoadProducerName")?;
     let counts = limits.iter().any(|(metric, _)| *metric == Metric::Active);
-    let mut plugin =
-        Plugin::from(PluginRole::Filter(Arc::new(UtilizationFilter { limits, falls_back })));
+    let mut plugin = Plugin::from(PluginRole::filter(UtilizationFilter { limits, falls_back }));
     plugin.roles.extend(counts.then_some(PluginRole::UnderWayReader));
     Ok(plugin)
 }

@@ -9,8 +9,6 @@ use convoy_picking::{
     settings::{CacheInfo, ENGINE_LABELS, EngineMetrics, MetricSpec, MetricsExtractor},
 };
 
-pub(crate) const TYPE: &str = "core-metrics-extractor";
-
 /// The name of the default engine, which no engine may have.
 const RESERVED_ENGINE: &str = "default";
 
@@ -19,17 +17,16 @@ const NO_CUSTOM: &str = "the plugins that read such metrics are not here";
 
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let mut extractor = MetricsExtractor::default();
-    if let Some(label) = parameters.text("engineLabelKey")?.filter(|label| !label.is_empty())
+    if let Some(label) = parameters.name("engineLabelKey")?
         && label != ENGINE_LABELS[0]
     {
         extractor.engine_labels = vec![label.to_owned()];
     }
     parameters.ignore("customMetrics", NO_CUSTOM);
-    let default_engine = parameters.text("defaultEngine")?.filter(|engine| !engine.is_empty());
+    let default_engine = parameters.name("defaultEngine")?;
     for node in parameters.list("engineConfigs")? {
         let mut engine = node.mapping()?;
-        let name = engine.text("name")?.filter(|name| !name.is_empty());
-        let name = engine.required("name", name, "the engine's name, such as vllm")?;
+        let name = engine.required_name("name", "the engine's name, such as vllm")?;
         if name == RESERVED_ENGINE {
             return Err(engine.refuse("name", "an engine's name (default is reserved)"));
         }
@@ -56,19 +53,12 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
 /// Reads one entry of `engineConfigs`. The engine has only the series that it lists.
 fn engine_metrics(mut engine: Mapping<'_>) -> Result<EngineMetrics, Fault> {
     let series = spec(engine.node("cacheInfoSpec"))?;
-    let block_tokens_label = engine.text("cacheBlockSizeLabelName")?.unwrap_or_default();
-    let blocks_label = engine.text("cacheNumBlocksLabelName")?.unwrap_or_default();
+    let block_tokens_label = engine.name("cacheBlockSizeLabelName")?.unwrap_or("block_size");
+    let blocks_label = engine.name("cacheNumBlocksLabelName")?.unwrap_or("num_gpu_blocks");
     let block_tokens = spec(engine.node("cacheBlockSizeSpec"))?;
     let blocks = spec(engine.node("cacheNumBlocksSpec"))?;
-    let or = |label: &str, default: &str| {
-        if label.is_empty() { default.to_owned() } else { label.to_owned() }
-    };
     let cache = match series {
-        Some(series) => CacheInfo::Labels {
-            series,
-            block_tokens_label: or(block_tokens_label, "block_size"),
-            blocks_label: or(blocks_label, "num_gpu_blocks"),
-        },
+        Some(series) => CacheInfo::labels(series, block_tokens_label, blocks_label),
         None if block_tokens.is_some() || blocks.is_some() => {
             CacheInfo::Values { block_tokens, blocks }
         }

@@ -8,9 +8,6 @@ use convoy_picking::{
     settings::{ClientCertificate, MetricsSource, Scheme},
 };
 
-pub(crate) const TYPE: &str = "metrics-data-source";
-pub(crate) const OF_MODELS: &str = "models-data-source";
-
 /// Where most engines have their metrics page.
 const PATH_DEFAULT: &str = "/metrics";
 
@@ -40,9 +37,9 @@ fn read(parameters: &mut Mapping<'_>) -> Result<MetricsSource, Fault> {
     if let Some(skip) = parameters.flag("insecureSkipVerify")? {
         source.insecure_skip_verify = skip;
     }
-    source.ca_path = path_of(parameters, "caCertPath")?;
-    let certificate = path_of(parameters, "clientCertPath")?;
-    let key = path_of(parameters, "clientKeyPath")?;
+    source.ca_path = parameters.name("caCertPath")?.map(PathBuf::from);
+    let certificate = parameters.name("clientCertPath")?.map(PathBuf::from);
+    let key = parameters.name("clientKeyPath")?.map(PathBuf::from);
     source.client_certificate = match (certificate, key) {
         (Some(certificate_path), Some(key_path)) => {
             Some(ClientCertificate { certificate_path, key_path })
@@ -59,8 +56,4 @@ fn read(parameters: &mut Mapping<'_>) -> Result<MetricsSource, Fault> {
     };
     source.interval = parameters.duration("interval")?.filter(|interval| !interval.is_zero());
     Ok(source)
-}
-
-fn path_of(parameters: &mut Mapping<'_>, key: &'static str) -> Result<Option<PathBuf>, Fault> {
-    Ok(parameters.text(key)?.filter(|path| !path.is_empty()).map(PathBuf::from))
 }

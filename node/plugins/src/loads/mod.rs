@@ -3,12 +3,12 @@
 use convoy_picking::registry::{Build, PluginType};
 
 pub(super) const PLUGINS: &[PluginType] = &[
-    (metrics_data_source::TYPE, Build::Read(metrics_data_source::build)),
-    (core_metrics_extractor::TYPE, Build::Read(core_metrics_extractor::build)),
-    (topology_extractor::TYPE, Build::Read(topology_extractor::build)),
+    ("metrics-data-source", Build::Read(metrics_data_source::build)),
+    ("core-metrics-extractor", Build::Read(core_metrics_extractor::build)),
+    ("topology-extractor", Build::Read(topology_extractor::build)),
     ("endpoint-notification-source", Build::BuiltIn(FOLLOWED)),
     ("k8s-notification-source", Build::BuiltIn(FOLLOWED)),
-    (metrics_data_source::OF_MODELS, Build::Read(metrics_data_source::of_models)),
+    ("models-data-source", Build::Read(metrics_data_source::of_models)),
     ("models-data-extractor", Build::BuiltIn(MODELS)),
     ("k8s-peer-discovery", Build::BuiltIn(REPLICAS)),
     ("local-syncer", Build::BuiltIn(REPLICAS)),
@@ -20,8 +20,6 @@ const FOLLOWED: &str = "endpoints are always followed";
 const MODELS: &str = "models-responder reads the lists of model servers itself";
 const REPLICAS: &str = "replicas find each other and share their state by --cluster-peers";
 
-mod metrics_data_source;
-
 mod core_metrics_extractor;
-
+mod metrics_data_source;
 mod topology_extractor;

@@ -6,8 +6,6 @@ use convoy_picking::{
     settings::KUBERNETES_TOPOLOGY,
 };
 
-pub(crate) const TYPE: &str = "topology-extractor";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let mut labels = KUBERNETES_TOPOLOGY.clone();
     let places = [
@@ -17,7 +15,7 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
         ("region", &mut labels.region),
     ];
     for (key, label) in places {
-        if let Some(written) = parameters.text(key)?.filter(|written| !written.is_empty()) {
+        if let Some(written) = parameters.name(key)? {
             *label = written.to_owned().into();
         }
     }

@@ -5,8 +5,6 @@ use convoy_picking::{
     settings::Parser,
 };
 
-pub(crate) const TYPE: &str = "openai-parser";
-
 pub(crate) fn build() -> Plugin {
     PluginRole::Parser(Parser::OpenAi).into()
 }

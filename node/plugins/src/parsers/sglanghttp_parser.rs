@@ -5,8 +5,6 @@ use convoy_picking::{
     settings::Parser,
 };
 
-pub(crate) const TYPE: &str = "sglanghttp-parser";
-
 pub(crate) fn build() -> Plugin {
     PluginRole::Parser(Parser::SglangHttp).into()
 }

@@ -5,8 +5,6 @@ use convoy_picking::{
     settings::Parser,
 };
 
-pub(crate) const TYPE: &str = "vertexai-parser";
-
 pub(crate) fn build() -> Plugin {
     PluginRole::Parser(Parser::VertexAi).into()
 }

@@ -17,16 +17,13 @@ pub(crate) const TYPE: &str = "max-score-picker";
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let endpoints_max = endpoints_max(parameters)?;
     let agrees = parameters.flag("agreeOnNewPrefixes")?.unwrap_or(true);
-    Ok(PluginRole::Picker(Arc::new(MaxScorePicker { endpoints_max, agrees })).into())
+    Ok(PluginRole::picker(MaxScorePicker { endpoints_max, agrees }).into())
 }
 
 /// The picker of a profile that names none.
 pub(crate) fn default_picker() -> Named<dyn Picker> {
-    Named {
-        plugin_type: TYPE,
-        name: TYPE.into(),
-        plugin: Arc::new(MaxScorePicker { endpoints_max: 1, agrees: true }),
-    }
+    let plugin = Arc::new(MaxScorePicker { endpoints_max: 1, agrees: true });
+    Named { plugin_type: TYPE, name: TYPE.into(), plugin }
 }
 
 #[derive(Debug)]

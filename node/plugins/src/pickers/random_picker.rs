@@ -1,18 +1,13 @@
 //! `random-picker`: picks random candidates, whatever their scores.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Picker, Scored},
 };
 
-pub(crate) const TYPE: &str = "random-picker";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    Ok(PluginRole::Picker(Arc::new(RandomPicker { endpoints_max: endpoints_max(parameters)? }))
-        .into())
+    Ok(PluginRole::picker(RandomPicker { endpoints_max: endpoints_max(parameters)? }).into())
 }
 
 /// Reads `maxNumOfEndpoints`, the parameter that all pickers share. As in llm-d-router, 0 and

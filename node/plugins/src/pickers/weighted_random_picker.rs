@@ -1,8 +1,6 @@
 //! `weighted-random-picker`: picks random candidates, with probabilities proportional to their
 //! scores.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -11,13 +9,9 @@ use convoy_picking::{
 
 use super::{max_score_picker::take_best, random_picker::endpoints_max};
 
-pub(crate) const TYPE: &str = "weighted-random-picker";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    Ok(PluginRole::Picker(Arc::new(WeightedRandomPicker {
-        endpoints_max: endpoints_max(parameters)?,
-    }))
-    .into())
+    let endpoints_max = endpoints_max(parameters)?;
+    Ok(PluginRole::picker(WeightedRandomPicker { endpoints_max }).into())
 }
 
 /// Draws without replacement by algorithm A-Res (Efraimidis and Spirakis, "Weighted random sampling

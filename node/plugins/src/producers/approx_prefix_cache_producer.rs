@@ -7,17 +7,11 @@ use convoy_picking::{
     settings::{BLOCK_TOKENS_MIN, PrefixParameters, PrefixProducer, TOKEN_BYTES},
 };
 
-pub(crate) const TYPE: &str = "approx-prefix-cache-producer";
-
-pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    Ok(PluginRole::PrefixProducer(of_producer(parameters)?).into())
-}
-
 /// The largest block size, in whatever unit it is written: the index supports blocks of up to 1 MiB
 /// of text, which is this many tokens.
 const BLOCK_SIZE_MAX: u32 = (1 << 20) / TOKEN_BYTES;
 
-fn of_producer(parameters: &mut Mapping<'_>) -> Result<PrefixProducer, Fault> {
+pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let default = PrefixParameters::default();
     let mut notices = Vec::new();
     let auto_tune = parameters.flag("autoTune")?.unwrap_or(true);
@@ -50,7 +44,7 @@ fn of_producer(parameters: &mut Mapping<'_>) -> Result<PrefixProducer, Fault> {
             .unwrap_or(default.endpoint_blocks_max),
     };
     notices.extend(raised(block_tokens.or(older)));
-    Ok(PrefixProducer { settings: written.checked(), notices })
+    Ok(PluginRole::PrefixProducer(PrefixProducer { settings: written.checked(), notices }).into())
 }
 
 /// Reads the index parameters that older releases had under `prefix-cache-scorer`, with blocks

@@ -3,7 +3,7 @@
 use convoy_picking::registry::{Build, PluginType};
 
 pub(super) const PLUGINS: &[PluginType] = &[
-    (approx_prefix_cache_producer::TYPE, Build::Read(approx_prefix_cache_producer::build)),
+    ("approx-prefix-cache-producer", Build::Read(approx_prefix_cache_producer::build)),
     ("precise-prefix-cache-producer", Build::PrefixStandIn(PRECISE)),
     ("burst-prefix-cache-producer", Build::PrefixStandIn(BURST)),
     ("mm-embeddings-cache-producer", Build::BuiltIn("images are part of the prefix index")),

@@ -7,8 +7,6 @@ use convoy_picking::{
     settings::HandlerSettings,
 };
 
-pub(crate) const TYPE: &str = "data-parallel-profile-handler";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Plugin {
     let notice = "every port of the pool is an endpoint, so it works as single-profile-handler; \
                   list the ranks' ports in the pool's targetPorts";

@@ -7,11 +7,8 @@ use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, Decider, PickContext, always},
+    settings::TOKEN_BYTES,
 };
-
-pub(crate) const ALWAYS: &str = "always-disagg-pd-decider";
-pub(crate) const PREFIX_BASED: &str = "prefix-based-pd-decider";
-pub(crate) const MULTIMODAL: &str = "always-disagg-multimodal-decider";
 
 pub(crate) fn always_separate() -> Plugin {
     PluginRole::Decider(always()).into()
@@ -31,10 +28,7 @@ pub(crate) fn prefix_based(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault
     Ok(plugin)
 }
 
-/// Bytes of text for one token.
-const TOKEN_BYTES: u32 = 4;
-
-/// What `pd-profile-handler` decided by itself before there were deciders: prompts of which so many bytes are new get an
+/// What `pd-profile-handler` decided by itself before there were deciders: prompts with at least `bytes` new bytes get an
 /// endpoint of their own; with 0 all do.
 pub(crate) fn by_threshold(bytes: u32) -> Vec<PluginRole> {
     if bytes == 0 {

@@ -9,9 +9,6 @@ use convoy_picking::{
 
 use super::deciders::by_threshold;
 
-pub(crate) const TYPE: &str = "disagg-profile-handler";
-pub(crate) const OLDER: &str = "pd-profile-handler";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let settings = settings(parameters)?;
     Ok(PluginRole::ProfileHandler(HandlerSettings::Disaggregated(settings)).into())
@@ -69,5 +66,5 @@ fn settings(parameters: &mut Mapping<'_>) -> Result<DisaggregationSettings, Faul
 }
 
 fn text(mapping: &mut Mapping<'_>, key: &'static str) -> Result<Option<String>, Fault> {
-    Ok(mapping.text(key)?.filter(|name| !name.is_empty()).map(str::to_owned))
+    Ok(mapping.name(key)?.map(str::to_owned))
 }

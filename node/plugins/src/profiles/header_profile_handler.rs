@@ -6,8 +6,6 @@ use convoy_picking::{
     settings::HandlerSettings,
 };
 
-pub(crate) const TYPE: &str = "header-profile-handler";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let mut text = |key, default: &str| -> Result<String, Fault> {
         let written = parameters.text(key)?.map(str::trim).filter(|text| !text.is_empty());

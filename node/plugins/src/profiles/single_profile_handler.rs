@@ -5,8 +5,6 @@ use convoy_picking::{
     settings::HandlerSettings,
 };
 
-pub(crate) const TYPE: &str = "single-profile-handler";
-
 pub(crate) fn build() -> Plugin {
     PluginRole::ProfileHandler(HandlerSettings::Single).into()
 }

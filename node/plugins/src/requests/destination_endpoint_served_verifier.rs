@@ -3,8 +3,6 @@
 
 use convoy_picking::registry::{Plugin, PluginRole};
 
-pub(crate) const TYPE: &str = "destination-endpoint-served-verifier";
-
 pub(crate) fn build() -> Plugin {
     PluginRole::ServedVerifier.into()
 }

@@ -1,7 +1,7 @@
 //! `disaggregatedset-rollout-screener`: while a new revision of a model is rolled out, all stages of a
 //! request are served by endpoints of one revision, and each revision gets its share of requests.
 //!
-//! A session or conversation stays with its revision, so that the engines' caches are used. Others are drawn by lot.
+//! A session or conversation stays with its revision, so that the engines' caches are used. Others get a random one.
 
 mod partings;
 
@@ -17,36 +17,27 @@ use convoy_picking::{
 use self::partings::Partings;
 use crate::{chance, session};
 
-pub(crate) const TYPE: &str = "disaggregatedset-rollout-screener";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let mut scope = parameters.mapping("scope")?;
-    let selector = scope.text("labelSelector")?.filter(|selector| !selector.is_empty());
-    let selector = scope.required("labelSelector", selector, SELECTOR_TEXT)?;
+    let selector = scope.required_name("labelSelector", SELECTOR_TEXT)?;
     let selector = LabelSelector::from_text(selector)
         .ok_or_else(|| scope.refuse("labelSelector", SELECTOR_TEXT))?;
     scope.finish()?;
     let mut gating = parameters.mapping("revisionGating")?;
-    let mode = gating.text("mode")?;
-    let weighing = match gating.required("mode", mode, "sum, max-role or disabled")? {
+    let weighing = match gating.required_text("mode", "sum, max-role or disabled")? {
         "sum" => Some(Weighing::Sum),
         "max-role" => Some(Weighing::LargestRole),
         "disabled" => None,
         _ => return Err(gating.refuse("mode", "sum, max-role or disabled")),
     };
-    let mut label = |key, default: &str| -> Result<String, Fault> {
-        Ok(gating.text(key)?.filter(|label| !label.is_empty()).unwrap_or(default).to_owned())
-    };
-    let revision = label("revisionLabelKey", "disaggregatedset.x-k8s.io/revision")?;
-    let role = label("roleLabelKey", "disaggregatedset.x-k8s.io/role")?;
-    let mut roles = gating.list("requiredRoles")?;
-    // The list of August.
+    let revision =
+        gating.name("revisionLabelKey")?.unwrap_or("disaggregatedset.x-k8s.io/revision").to_owned();
+    let role = gating.name("roleLabelKey")?.unwrap_or("disaggregatedset.x-k8s.io/role").to_owned();
+    let mut roles = gating.texts("requiredRoles")?;
+    // An older key for the same list.
     let mut older = gating.mapping("requireRoles")?;
-    roles.extend(older.list("values")?);
+    roles.extend(older.texts("values")?);
     older.finish()?;
-    let roles: Result<Vec<_>, _> =
-        roles.iter().map(|role| role.text().map(str::to_owned)).collect();
-    let roles = roles?;
     if weighing.is_some() && roles.is_empty() {
         return Err(gating.refuse("requiredRoles", "a list of roles, such as [prefill, decode]"));
     }
@@ -57,10 +48,8 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     for selector in parameters.list("headerSelectors")? {
         let mut selector = selector.mapping()?;
         selector.text("name")?;
-        let header = selector.text("headerName")?;
-        let header = selector.required("headerName", header, "the name of a header")?;
-        let label = selector.text("labelKey")?;
-        let label = selector.required("labelKey", label, "the name of a label")?;
+        let header = selector.required_text("headerName", "the name of a header")?;
+        let label = selector.required_text("labelKey", "the name of a label")?;
         let selector_header = (header.to_lowercase(), label.to_owned());
         if selector.text("mode")? != Some("prefer") {
             headers.push(selector_header.clone());

@@ -7,8 +7,6 @@ use convoy_picking::{
     scheduling::{Candidate, Filter, PickContext},
 };
 
-pub(crate) const TYPE: &str = "endpoint-pin-screener";
-
 /// The request header with `ip:port`.
 const HEADER: &str = "x-llm-d-pin-host-port";
 

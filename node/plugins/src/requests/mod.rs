@@ -3,31 +3,22 @@
 use convoy_picking::registry::{Build, PluginType};
 
 pub(super) const PLUGINS: &[PluginType] = &[
-    (agent_identity::TYPE, Build::Read(agent_identity::build)),
-    (session_id_producer::TYPE, Build::Read(session_id_producer::build)),
-    (models_responder::TYPE, Build::Plain(models_responder::build)),
-    (endpoint_pin_screener::TYPE, Build::Plain(endpoint_pin_screener::build)),
+    ("agent-identity", Build::Read(agent_identity::build)),
+    ("session-id-producer", Build::Read(session_id_producer::build)),
+    ("models-responder", Build::Plain(models_responder::build)),
+    ("endpoint-pin-screener", Build::Plain(endpoint_pin_screener::build)),
+    ("disaggregatedset-rollout-screener", Build::Read(disaggregatedset_rollout_screener::build)),
     (
-        disaggregatedset_rollout_screener::TYPE,
-        Build::Read(disaggregatedset_rollout_screener::build),
-    ),
-    (
-        destination_endpoint_served_verifier::TYPE,
+        "destination-endpoint-served-verifier",
         Build::Plain(destination_endpoint_served_verifier::build),
     ),
-    (request_attribute_reporter::TYPE, Build::Read(request_attribute_reporter::build)),
+    ("request-attribute-reporter", Build::Read(request_attribute_reporter::build)),
 ];
 
 mod agent_identity;
-
-mod session_id_producer;
-
-mod models_responder;
-
-mod endpoint_pin_screener;
-
-mod disaggregatedset_rollout_screener;
-
 mod destination_endpoint_served_verifier;
-
+mod disaggregatedset_rollout_screener;
+mod endpoint_pin_screener;
+mod models_responder;
 mod request_attribute_reporter;
+mod session_id_producer;

@@ -9,8 +9,6 @@ use convoy_picking::{
 
 mod expression;
 
-pub(crate) const TYPE: &str = "request-attribute-reporter";
-
 /// The namespace of dynamic metadata that Envoy's load balancer has.
 const NAMESPACE: &str = "envoy.lb";
 
@@ -31,13 +29,11 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
 fn report(attribute: &Node<'_>) -> Result<UsageReport, Fault> {
     let mut attribute = attribute.mapping()?;
     let mut key = attribute.mapping("key")?;
-    let namespace = key.text("namespace")?.filter(|namespace| !namespace.is_empty());
-    let name = key.text("name")?.filter(|name| !name.is_empty());
-    let name = key.required("name", name, "the name of the number in the metadata")?.to_owned();
+    let namespace = key.name("namespace")?;
+    let name = key.required_name("name", "the name of the number in the metadata")?.to_owned();
     let namespace = namespace.unwrap_or(NAMESPACE).to_owned();
     key.finish()?;
-    let text = attribute.text("expression")?;
-    let text = attribute.required("expression", text, AMOUNT)?;
+    let text = attribute.required_text("expression", AMOUNT)?;
     let amount = expression::amount(text);
     let amount = amount.map_err(|rest| attribute.refuse("expression", expected(AMOUNT, rest)))?;
     let condition = match attribute.text("condition")?.filter(|text| !text.trim().is_empty()) {

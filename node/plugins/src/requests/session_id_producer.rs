@@ -6,8 +6,6 @@ use convoy_picking::{
     settings::SessionPlace,
 };
 
-pub(crate) const TYPE: &str = "session-id-producer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let header = parameters.text("headerName")?.map(str::trim).filter(|name| !name.is_empty());
     let cookie = parameters.text("cookieName")?.map(str::trim).filter(|name| !name.is_empty());

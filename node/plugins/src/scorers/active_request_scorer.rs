@@ -1,14 +1,10 @@
 //! `active-request-scorer`: prefers endpoints with fewer requests under way, on all replicas.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Scorer},
 };
-
-pub(crate) const TYPE: &str = "active-request-scorer";
 
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let idle_max = parameters.integer("idleThreshold")?.unwrap_or(0);
@@ -20,8 +16,7 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
         idle_max: u32::try_from(idle_max).unwrap_or(0),
         busy_score_max: busy_score_max.unwrap_or(1.0),
     };
-    let mut plugin =
-        Plugin::from([PluginRole::Scorer(Arc::new(scorer)), PluginRole::UnderWayReader]);
+    let mut plugin = Plugin::from([PluginRole::scorer(scorer), PluginRole::UnderWayReader]);
     if let (Some(written), None) = (written, busy_score_max) {
         plugin.notices.push(format!("maxBusyScore: {written} is not from 0 to 1, so it is 1"));
     }

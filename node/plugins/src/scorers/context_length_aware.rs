@@ -9,8 +9,6 @@ use convoy_picking::{
     scheduling::{Candidate, Filter, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "context-length-aware";
-
 const LABEL: &str = "llm-d.ai/context-length-range";
 
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {

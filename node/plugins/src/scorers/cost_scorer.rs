@@ -1,16 +1,12 @@
 //! `cost-scorer`: prefers the endpoint where the request makes the pool wait least, itself included.
 
-use std::sync::Arc;
-
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "cost-scorer";
-
 pub(crate) fn build() -> Plugin {
-    [PluginRole::Scorer(Arc::new(CostScorer)), PluginRole::PrefixReader(None)].into()
+    [PluginRole::scorer(CostScorer), PluginRole::PrefixReader(None)].into()
 }
 
 /// Scores the least cost of all candidates as a share of the candidate's own.
@@ -23,7 +19,7 @@ impl Scorer for CostScorer {
         let any_is_known = candidates.iter().copied().any(is_known);
         let mut least = f64::INFINITY;
         for (score, &candidate) in scores.iter_mut().zip(candidates) {
-            // An engine that says nothing may be gone. It is last, as long as others speak.
+            // An engine without a known load may be gone, so it ranks last unless none has one.
             let cost = context.cost(candidate).filter(|_| !any_is_known || is_known(candidate));
             *score = cost.map_or(f64::INFINITY, |cost| cost.total());
             least = least.min(*score);

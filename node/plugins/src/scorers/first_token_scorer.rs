@@ -2,8 +2,6 @@
 //!
 //! `latency-scorer` of llm-d-router, which asks a predictor, is served by it.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -12,11 +10,8 @@ use convoy_picking::{
 
 use crate::first_token::{self, NO_PREDICTOR};
 
-pub(crate) const TYPE: &str = "first-token-scorer";
-pub(crate) const PREDICTED: &str = "latency-scorer";
-
 pub(crate) fn build() -> Plugin {
-    let scorer = PluginRole::Scorer(Arc::new(FirstTokenScorer));
+    let scorer = PluginRole::scorer(FirstTokenScorer);
     [scorer, PluginRole::PrefixReader(None), PluginRole::UnderWayReader].into()
 }
 

@@ -1,22 +1,16 @@
 //! `header-label-affinity-scorer`: prefers endpoints with a label that a request header names.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "header-label-affinity-scorer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    let header = parameters.text("headerName")?.filter(|header| !header.is_empty());
-    let header = parameters.required("headerName", header, "the name of a request header")?;
-    let label = parameters.text("labelKey")?.filter(|label| !label.is_empty());
-    let label = parameters.required("labelKey", label, "the name of a label")?.to_owned();
+    let header = parameters.required_name("headerName", "the name of a request header")?;
+    let label = parameters.required_name("labelKey", "the name of a label")?.to_owned();
     let scorer = HeaderLabelAffinityScorer { header: header.to_lowercase(), label };
-    Ok(PluginRole::Scorer(Arc::new(scorer)).into())
+    Ok(PluginRole::scorer(scorer).into())
 }
 
 /// Scores 1 if the label has the header's value, else 0.

@@ -1,16 +1,12 @@
 //! `kv-cache-utilization-scorer`: prefers endpoints with more free KV cache.
 
-use std::sync::Arc;
-
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "kv-cache-utilization-scorer";
-
 pub(crate) fn build() -> Plugin {
-    PluginRole::Scorer(Arc::new(KvCacheUtilizationScorer)).into()
+    PluginRole::scorer(KvCacheUtilizationScorer).into()
 }
 
 /// Scores the free share of the KV cache; 0 if it is unknown.

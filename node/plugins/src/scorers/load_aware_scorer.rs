@@ -1,26 +1,22 @@
 //! `load-aware-scorer`: prefers endpoints with fewer waiting requests, up to half of the best score.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "load-aware-scorer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
-    let threshold =
+    let waiting_max =
         parameters.integer("threshold")?.and_then(|written| u32::try_from(written).ok());
-    let threshold = threshold.filter(|&threshold| threshold != 0).unwrap_or(128);
-    Ok(PluginRole::Scorer(Arc::new(LoadAwareScorer { threshold })).into())
+    let waiting_max = waiting_max.filter(|&waiting_max| waiting_max != 0).unwrap_or(128);
+    Ok(PluginRole::scorer(LoadAwareScorer { waiting_max }).into())
 }
 
-/// Scores 0.5 without waiting requests, and 0 from `threshold` on.
+/// Scores 0.5 without waiting requests, and 0 from `waiting_max` on.
 #[derive(Debug)]
 struct LoadAwareScorer {
-    threshold: u32,
+    waiting_max: u32,
 }
 
 impl Scorer for LoadAwareScorer {
@@ -28,7 +24,7 @@ impl Scorer for LoadAwareScorer {
         for (score, &candidate) in scores.iter_mut().zip(candidates) {
             let waiting = context.load(candidate).and_then(|load| load.waiting_requests());
             let Some(waiting) = waiting else { continue };
-            let share = f64::from(waiting.min(self.threshold)) / f64::from(self.threshold);
+            let share = f64::from(waiting.min(self.waiting_max)) / f64::from(self.waiting_max);
             *score = 0.5 * (1.0 - share);
         }
     }

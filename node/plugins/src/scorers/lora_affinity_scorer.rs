@@ -1,6 +1,6 @@
 //! `lora-affinity-scorer`: prefers endpoints that have the request's adapter, or room for it.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use convoy_picking::{
     endpoints::{AdapterName, LoraAdapters},
@@ -8,10 +8,8 @@ use convoy_picking::{
     scheduling::{Candidate, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "lora-affinity-scorer";
-
 pub(crate) fn build() -> Plugin {
-    PluginRole::Scorer(Arc::new(LoraAffinityScorer)).into()
+    PluginRole::scorer(LoraAffinityScorer).into()
 }
 
 /// Scores 1 where the adapter runs or is still loaded, 0.8 where there is room for one more, 0.6 where it waits to be

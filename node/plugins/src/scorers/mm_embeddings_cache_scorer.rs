@@ -1,20 +1,16 @@
 //! `mm-embeddings-cache-scorer`: for prompts with images, video or audio, prefers endpoints that hold
 //! more of them.
 
-use std::sync::Arc;
-
 use convoy_notation::document::Mapping;
 use convoy_picking::{
     registry::{Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "mm-embeddings-cache-scorer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Plugin {
     parameters.ignore("producerName", "images are looked up in the prefix index");
-    let scorer = Arc::new(MmEmbeddingsCacheScorer);
-    [PluginRole::Scorer(scorer), PluginRole::PrefixReader(None)].into()
+    let scorer = PluginRole::scorer(MmEmbeddingsCacheScorer);
+    [scorer, PluginRole::PrefixReader(None)].into()
 }
 
 /// Media are part of the prompt's blocks, so what an endpoint holds of the prompt it holds of them. Those that stand

@@ -2,9 +2,7 @@
 //! given none for the longest time.
 //!
 //! Replicas tell each other their turns. A turn is the number after the highest one that a replica knows, so that all have
-//! one order but for the turns that are on their way.
-
-use std::sync::Arc;
+//! the same order, except for turns that have not reached them yet.
 
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
@@ -12,15 +10,13 @@ use convoy_picking::{
     scheduling::{Candidate, PickContext, Scorer},
 };
 
-pub(crate) const TYPE: &str = "no-hit-lru-scorer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     parameters.ignore("lruSize", "every endpoint has its turn, however many there are");
     parameters.ignore("prefixPluginType", "there is one prefix index");
     parameters.ignore("prefixPluginName", "there is one prefix index");
     let producer = parameters.text("prefixMatchInfoProducerName")?.map(str::to_owned);
-    let scorer = Arc::new(NoHitLruScorer);
-    Ok([PluginRole::Scorer(scorer), PluginRole::PrefixReader(producer)].into())
+    let scorer = PluginRole::scorer(NoHitLruScorer);
+    Ok([scorer, PluginRole::PrefixReader(producer)].into())
 }
 
 #[derive(Debug)]

@@ -1,8 +1,6 @@
 //! `prefix-cache-scorer`: prefers endpoints that hold more of the prompt in their cache.
 
-use std::sync::Arc;
-
-use convoy_notation::document::{Fault, Mapping};
+use convoy_notation::document::{Fault, Mapping, NumberRange};
 use convoy_picking::{
     registry::{ConfigVersion, Plugin, PluginRole},
     scheduling::{Candidate, PickContext, Scorer},
@@ -10,23 +8,17 @@ use convoy_picking::{
 
 use crate::producers::approx_prefix_cache_producer::of_scorer;
 
-pub(crate) const TYPE: &str = "prefix-cache-scorer";
-pub(crate) const PRECISE: &str = "precise-prefix-cache-scorer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>, version: ConfigVersion) -> Result<Plugin, Fault> {
     let producer = parameters.text("prefixMatchInfoProducerName")?.map(str::to_owned);
-    let length_weight = parameters.number("matchLengthWeight")?.unwrap_or(0.0);
-    if !(0.0..=1.0).contains(&length_weight) {
-        return Err(parameters.refuse("matchLengthWeight", "a number from 0 to 1"));
-    }
+    let length_weight = parameters.number_in("matchLengthWeight", NumberRange::ZeroToOne, 0.0)?;
     let length_scale_tokens = parameters.integer("matchLengthScaleTokens")?.unwrap_or(8192);
     let length_scale_tokens = u32::try_from(length_scale_tokens).unwrap_or(0);
     if 0.0 < length_weight && length_scale_tokens == 0 {
         let expected = "a whole number from 1 on, since matchLengthWeight is not 0";
         return Err(parameters.refuse("matchLengthScaleTokens", expected));
     }
-    let scorer = Arc::new(PrefixCacheScorer { length_weight, length_scale_tokens });
-    let mut plugin = Plugin::from([PluginRole::Scorer(scorer), PluginRole::PrefixReader(producer)]);
+    let scorer = PluginRole::scorer(PrefixCacheScorer { length_weight, length_scale_tokens });
+    let mut plugin = Plugin::from([scorer, PluginRole::PrefixReader(producer)]);
     if version == ConfigVersion::GatewayApiExtension {
         plugin.roles.extend(of_scorer(parameters)?.map(PluginRole::PrefixProducer));
     }
@@ -48,8 +40,9 @@ pub(crate) fn precise(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
         parameters.ignore(key, notice);
     }
     let producer = parameters.text("prefixMatchInfoProducerName")?.map(str::to_owned);
-    let scorer = Arc::new(PrefixCacheScorer { length_weight: 0.0, length_scale_tokens: 1 });
-    let roles = vec![PluginRole::Scorer(scorer), PluginRole::PrefixReader(producer)];
+    let scorer =
+        PluginRole::scorer(PrefixCacheScorer { length_weight: 0.0, length_scale_tokens: 1 });
+    let roles = vec![scorer, PluginRole::PrefixReader(producer)];
     Ok(Plugin { roles, ..Plugin::built_in(notice) })
 }
 

@@ -1,7 +1,5 @@
 //! `queue-scorer`: prefers endpoints with fewer waiting requests.
 
-use std::sync::Arc;
-
 use convoy_picking::{
     endpoints::ProjectedLoad,
     registry::{Plugin, PluginRole},
@@ -10,10 +8,8 @@ use convoy_picking::{
 
 use super::fewest::score_fewest;
 
-pub(crate) const TYPE: &str = "queue-scorer";
-
 pub(crate) fn build() -> Plugin {
-    PluginRole::Scorer(Arc::new(QueueScorer)).into()
+    PluginRole::scorer(QueueScorer).into()
 }
 
 /// Scores `(most - waiting) / (most - least)`.

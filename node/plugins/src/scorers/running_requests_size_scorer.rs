@@ -1,7 +1,5 @@
 //! `running-requests-size-scorer`: prefers endpoints with fewer running requests.
 
-use std::sync::Arc;
-
 use convoy_picking::{
     endpoints::ProjectedLoad,
     registry::{Plugin, PluginRole},
@@ -10,10 +8,8 @@ use convoy_picking::{
 
 use super::fewest::score_fewest;
 
-pub(crate) const TYPE: &str = "running-requests-size-scorer";
-
 pub(crate) fn build() -> Plugin {
-    PluginRole::Scorer(Arc::new(RunningRequestsSizeScorer)).into()
+    PluginRole::scorer(RunningRequestsSizeScorer).into()
 }
 
 /// Scores `(most - running) / (most - least)`.

@@ -1,7 +1,5 @@
 //! `session-affinity-scorer`: scores the endpoint that served the session before.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -11,15 +9,10 @@ use convoy_picking::{
 
 use crate::session;
 
-pub(crate) const TYPE: &str = "session-affinity-scorer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     let settings = session::read(parameters)?;
-    Ok([
-        PluginRole::Scorer(Arc::new(SessionAffinityScorer(settings.clone()))),
-        PluginRole::Session(settings),
-    ]
-    .into())
+    let scorer = PluginRole::scorer(SessionAffinityScorer(settings.clone()));
+    Ok([scorer, PluginRole::Session(settings)].into())
 }
 
 #[derive(Debug)]

@@ -1,8 +1,6 @@
 //! `token-load-scorer`: prefers endpoints that have fewer prompt tokens to compute, this request's
 //! included.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -10,8 +8,6 @@ use convoy_picking::{
 };
 
 use crate::first_token::tokens_ahead;
-
-pub(crate) const TYPE: &str = "token-load-scorer";
 
 /// Prompts that other replicas have sent within milliseconds: fewer tokens decide nothing.
 const TOKENS_ALIKE: f64 = 2048.0;
@@ -24,8 +20,7 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     parameters.text("inFlightLoadProducerName")?;
     #[expect(clippy::cast_precision_loss, reason = "a threshold needs no more than 52 bits")]
     let tokens_max = written.unwrap_or(TOKENS_MAX) as f64;
-    let scorer = Arc::new(TokenLoadScorer { tokens_max });
-    let scorer = PluginRole::Scorer(scorer);
+    let scorer = PluginRole::scorer(TokenLoadScorer { tokens_max });
     Ok([scorer, PluginRole::PrefixReader(None), PluginRole::UnderWayReader].into())
 }
 

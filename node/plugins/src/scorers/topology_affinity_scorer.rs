@@ -1,7 +1,5 @@
 //! `topology-affinity-scorer`: prefers endpoints near the one that serves the request's other stage.
 
-use std::sync::Arc;
-
 use convoy_notation::document::{Fault, Mapping};
 use convoy_picking::{
     registry::{Plugin, PluginRole},
@@ -10,11 +8,9 @@ use convoy_picking::{
 
 use crate::topology::{Distance, distance};
 
-pub(crate) const TYPE: &str = "topology-affinity-scorer";
-
 pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, Fault> {
     parameters.text("topologyProducerName")?;
-    Ok(PluginRole::Scorer(Arc::new(TopologyAffinityScorer)).into())
+    Ok(PluginRole::scorer(TopologyAffinityScorer).into())
 }
 
 #[derive(Debug)]

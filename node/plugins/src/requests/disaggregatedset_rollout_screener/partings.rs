@@ -5,8 +5,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Beginnings in mind. One that is forgotten counts as a conversation once more.
-const BEGINNINGS: usize = 4096;
+/// How many beginnings are remembered. One that is forgotten counts as a conversation once more.
+const BEGINNINGS_MAX: usize = 4096;
 
 /// The lower half of a word.
 const LOWER: u64 = 0xffff_ffff;
@@ -14,7 +14,7 @@ const LOWER: u64 = 0xffff_ffff;
 /// Follows a beginning with which prompts go on in different ways.
 const COMMON: u64 = 0;
 
-/// Follows a beginning that a prompt ends with, but for less than a block.
+/// Follows a beginning after which a prompt has less than a block left.
 const END: u64 = 1;
 
 /// What followed the beginnings of prompts, as far as this replica has seen.
@@ -25,7 +25,7 @@ pub(super) struct Partings(Box<[AtomicU64]>);
 
 impl Default for Partings {
     fn default() -> Self {
-        Self((0..BEGINNINGS).map(|_| AtomicU64::new(0)).collect())
+        Self((0..BEGINNINGS_MAX).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
@@ -34,7 +34,7 @@ impl Partings {
     /// goes on with `next`.
     pub(super) fn is_common(&self, last: u64, next: Option<u64>) -> bool {
         let next = next.map_or(END, |next| next >> 32 | 2);
-        let Some(word) = self.0.get((last & LOWER) as usize % BEGINNINGS) else { return false };
+        let Some(word) = self.0.get((last & LOWER) as usize % BEGINNINGS_MAX) else { return false };
         let (beginning, known) = (last & !LOWER, word.load(Ordering::Relaxed));
         // Two prompts that end here hardly end alike.
         let is_common = known & !LOWER == beginning && (known & LOWER != next || next == END);

@@ -27,10 +27,7 @@ fn read<T>(text: &str, convert: fn(Expression) -> Option<T>) -> Result<T, &str> 
     let mut reader = ExpressionReader { rest: text, depth_left: DEPTH_MAX };
     let expression = reader.choice();
     let rest = reader.rest.trim();
-    match expression.filter(|_| rest.is_empty()).and_then(convert) {
-        Some(found) => Ok(found),
-        None => Err(rest),
-    }
+    expression.filter(|_| rest.is_empty()).and_then(convert).ok_or(rest)
 }
 
 enum Expression {
