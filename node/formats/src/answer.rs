@@ -32,20 +32,20 @@ static USAGE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"usage
 static META_INFO: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"meta_info\""));
 
 #[derive(Debug, Default)]
-enum State {
+enum UsageSearch {
     #[default]
     Searching,
     /// After the key.
     Colon,
     /// After the colon.
     Value,
-    Reading(Box<Object>),
+    Reading(Box<UsageObject>),
     Grpc(Box<GrpcAnswer>),
 }
 
 /// A usage object being read.
 #[derive(Debug)]
-struct Object {
+struct UsageObject {
     lexer: Lexer,
     reading: PartialUsage,
 }
@@ -53,7 +53,7 @@ struct Object {
 /// Reads one response in constant memory.
 #[derive(Debug, Default)]
 pub struct AnswerReader {
-    state: State,
+    state: UsageSearch,
     tail: [u8; TAIL_BYTES],
     tail_length: usize,
     usage: Option<Usage>,
@@ -64,19 +64,19 @@ pub struct AnswerReader {
 impl AnswerReader {
     /// Reads the response to a request of `api`.
     pub fn new(api: Api) -> Self {
-        let grpc = grpc::usage_of(api).map(|usage| State::Grpc(Box::new(GrpcAnswer::new(usage))));
+        let grpc = GrpcAnswer::of(api).map(|answer| UsageSearch::Grpc(Box::new(answer)));
         let state = grpc.unwrap_or_default();
         Self { state, is_meta_info: api == Api::Generate, ..Self::default() }
     }
 
     /// Takes the next chunk. This costs one search of the chunk and a copy of its last bytes.
     pub fn feed(&mut self, chunk: &[u8]) {
-        if let State::Grpc(answer) = &mut self.state {
+        if let UsageSearch::Grpc(answer) = &mut self.state {
             answer.feed(chunk, |usage| self.usage.get_or_insert_default().merge(usage));
             return;
         }
         let mut rest = chunk;
-        if matches!(self.state, State::Searching) {
+        if matches!(self.state, UsageSearch::Searching) {
             rest = self.search_across_chunks(chunk);
         }
         while !rest.is_empty() {
@@ -97,8 +97,8 @@ impl AnswerReader {
     fn step<'a>(&mut self, chunk: &'a [u8], rest: &'a [u8]) -> &'a [u8] {
         let finder = self.finder();
         match &mut self.state {
-            State::Grpc(_) => &[],
-            State::Searching => {
+            UsageSearch::Grpc(_) => &[],
+            UsageSearch::Searching => {
                 let Some(found) = finder.find(rest) else { return &[] };
                 let before = chunk.len() - rest.len() + found;
                 let last = match before.checked_sub(1) {
@@ -107,36 +107,36 @@ impl AnswerReader {
                 };
                 // An escaped quote is part of a string, so this is not a key.
                 if last != Some(&b'\\') {
-                    self.state = State::Colon;
+                    self.state = UsageSearch::Colon;
                 }
                 rest.get(found + finder.needle().len()..).unwrap_or_default()
             }
-            State::Colon | State::Value => {
+            UsageSearch::Colon | UsageSearch::Value => {
                 let rest = rest.trim_ascii_start();
                 let Some((&first, after)) = rest.split_first() else { return &[] };
                 match (&self.state, first) {
-                    (State::Colon, b':') => self.state = State::Value,
-                    (State::Value, b'{') => {
+                    (UsageSearch::Colon, b':') => self.state = UsageSearch::Value,
+                    (UsageSearch::Value, b'{') => {
                         let object =
-                            Object { lexer: Lexer::new(), reading: PartialUsage::default() };
-                        self.state = State::Reading(Box::new(object));
+                            UsageObject { lexer: Lexer::new(), reading: PartialUsage::default() };
+                        self.state = UsageSearch::Reading(Box::new(object));
                         return rest;
                     }
                     // A string equal to the key, or a usage that is null.
                     _ => {
-                        self.state = State::Searching;
+                        self.state = UsageSearch::Searching;
                         return rest;
                     }
                 }
                 after
             }
-            State::Reading(object) => {
+            UsageSearch::Reading(object) => {
                 let (read, after) = object.read(rest);
                 match read {
                     UsageProgress::Partial => {}
-                    UsageProgress::Broken => self.state = State::Searching,
+                    UsageProgress::Broken => self.state = UsageSearch::Searching,
                     UsageProgress::Complete(usage) => {
-                        self.state = State::Searching;
+                        self.state = UsageSearch::Searching;
                         self.usage.get_or_insert_default().merge(usage);
                     }
                 }
@@ -156,7 +156,7 @@ impl AnswerReader {
                 continue;
             }
             if let Some(rest) = chunk.strip_prefix(missing) {
-                self.state = State::Colon;
+                self.state = UsageSearch::Colon;
                 return rest;
             }
         }
@@ -182,7 +182,7 @@ enum UsageProgress {
     Broken,
 }
 
-impl Object {
+impl UsageObject {
     fn read<'a>(&mut self, rest: &'a [u8]) -> (UsageProgress, &'a [u8]) {
         let mut at = 0;
         loop {

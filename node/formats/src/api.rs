@@ -122,27 +122,14 @@ impl Api {
 
     /// Whether its requests have a prompt that an engine may hold in its cache.
     pub(super) fn has_prompt(self) -> bool {
-        match self {
-            Self::Completions
-            | Self::Chat
-            | Self::Embeddings
-            | Self::Responses
-            | Self::Conversations
-            | Self::Messages
-            | Self::VllmGenerate
-            | Self::Generate
-            | Self::VllmGrpc
-            | Self::VllmInference
-            | Self::VertexChat
-            | Self::VertexPredict
-            | Self::Pooling
-            | Self::Scoring => true,
+        !matches!(
+            self,
             Self::Images
-            | Self::Tokenization
-            | Self::MessageTokens
-            | Self::Transcription
-            | Self::Passthrough => false,
-        }
+                | Self::Tokenization
+                | Self::MessageTokens
+                | Self::Transcription
+                | Self::Passthrough
+        )
     }
 
     /// Whether the body names a model, which may be rewritten.
@@ -156,14 +143,6 @@ impl Api {
             self,
             Self::VllmGrpc | Self::VllmInference | Self::VertexChat | Self::VertexPredict
         )
-    }
-
-    /// The API whose JSON is in a message of Vertex AI's gRPC service.
-    pub(super) fn of_vertex(self) -> Option<Self> {
-        if self == Self::VertexChat {
-            return Some(Self::Chat);
-        }
-        (self == Self::VertexPredict).then_some(Self::Responses)
     }
 }
 

@@ -6,6 +6,11 @@ use bytes::Bytes;
 
 use super::json::BodySpan;
 
+/// Takes text piece by piece, and breaks when it has enough.
+pub(super) trait TextSink: FnMut(&[u8]) -> ControlFlow<()> {}
+
+impl<F: FnMut(&[u8]) -> ControlFlow<()>> TextSink for F {}
+
 /// Reads spans from a list of chunks. Reading them in ascending order takes one pass over the
 /// chunks.
 pub(super) struct ChunkReader<'a> {
@@ -54,8 +59,19 @@ impl<'a> ChunkReader<'a> {
         }
         ControlFlow::Continue(())
     }
+
+    /// A copy of the bytes of `span`.
+    pub(super) fn copy(&mut self, span: BodySpan) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let _ = self.read(span, |raw| {
+            bytes.extend_from_slice(raw);
+            ControlFlow::Continue(())
+        });
+        bytes
+    }
 }
 
-fn clamp(offset: u64, length: usize) -> usize {
+/// `offset` as an index into a chunk of `length`.
+pub(super) fn clamp(offset: u64, length: usize) -> usize {
     usize::try_from(offset).unwrap_or(length).min(length)
 }

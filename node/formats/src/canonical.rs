@@ -29,10 +29,12 @@ use bytes::Bytes;
 use self::{
     compact::Compactor,
     ids::{Ids, Varints},
-    media::MediumPlaceholder,
     unescape::Unescaper,
 };
-use crate::{body::ChunkReader, json::BodySpan};
+use crate::{
+    body::{ChunkReader, TextSink},
+    json::{BodySpan, Token, TokenKind},
+};
 
 pub(super) use ids::token_id;
 pub(super) use media::Medium;
@@ -105,6 +107,13 @@ impl TextPiece {
         Self { form: if escaped { PieceForm::Escaped } else { PieceForm::Text }, span }
     }
 
+    /// The text of `token`, if it is a string that is not empty.
+    #[inline]
+    pub(super) fn of_string(token: Token) -> Option<Self> {
+        let TokenKind::String { escaped } = token.kind else { return None };
+        (!token.span.is_empty()).then(|| Self::text(token.span, escaped))
+    }
+
     pub(super) fn json(span: BodySpan) -> Self {
         Self { form: PieceForm::Json, span }
     }
@@ -137,11 +146,7 @@ impl TextPiece {
         }
     }
 
-    fn read(
-        &self,
-        body: &mut ChunkReader<'_>,
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    fn read(&self, body: &mut ChunkReader<'_>, sink: &mut impl TextSink) -> ControlFlow<()> {
         match self.form {
             PieceForm::Text => body.read(self.span, sink),
             PieceForm::Escaped => {
@@ -163,14 +168,7 @@ impl TextPiece {
                 body.read(self.span, |raw| ids.feed(raw, sink))?;
                 ids.finish(sink)
             }
-            PieceForm::Medium(medium) => {
-                let mut placeholder = MediumPlaceholder::new(medium);
-                let _ = body.read(self.span, |raw| {
-                    placeholder.feed(raw);
-                    ControlFlow::Continue(())
-                });
-                placeholder.finish(sink)
-            }
+            PieceForm::Medium(medium) => medium.read(body, self.span, sink),
             PieceForm::Fixed(fixed) => sink(fixed.text().as_bytes()),
         }
     }
@@ -198,6 +196,16 @@ impl Prompts {
     /// The number of prompts: each string or token-id list of a list is one.
     pub fn count(&self) -> usize {
         if self.each { self.pieces.len() } else { usize::from(!self.pieces.is_empty()) }
+    }
+
+    /// Puts the first of `media` in front of the text, and the others behind it. Where they belong is
+    /// not known, and this way a conversation that gains an image still begins as before.
+    pub(super) fn surround(&mut self, media: impl IntoIterator<Item = TextPiece>) {
+        let mut media = media.into_iter();
+        if let Some(first) = media.next() {
+            self.pieces.insert(0, first);
+            self.pieces.extend(media);
+        }
     }
 
     /// Finds out how many tokens each image and audio needs.

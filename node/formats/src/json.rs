@@ -40,6 +40,11 @@ impl BodySpan {
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
+
+    /// Its first `bytes_max` bytes.
+    pub(super) fn first(self, bytes_max: u64) -> Self {
+        Self { start: self.start, end: self.end.min(self.start + bytes_max) }
+    }
 }
 
 /// What a token is.
@@ -77,6 +82,16 @@ pub(super) struct Token {
     pub(super) span: BodySpan,
 }
 
+impl Token {
+    /// The span between its quotes, if it is a string.
+    pub(super) fn string(self) -> Option<BodySpan> {
+        matches!(self.kind, TokenKind::String { .. }).then_some(self.span)
+    }
+}
+
+/// The next token, or `None` if the chunk ends before it does.
+pub(super) type Lexed = Result<Option<Token>, SyntaxError>;
+
 /// What may follow between two tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gap {
@@ -91,7 +106,7 @@ enum Gap {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum LexerState {
     Between(Gap),
     Text(Letter),
     Number(Digits),
@@ -101,7 +116,7 @@ enum State {
 /// The lexer. Call [`Lexer::next`] for each chunk until it returns `None`.
 #[derive(Debug)]
 pub(super) struct Lexer {
-    state: State,
+    state: LexerState,
     /// The offset of the current chunk in the body.
     base: u64,
     /// The offset of the current token.
@@ -111,51 +126,46 @@ pub(super) struct Lexer {
     escaped: bool,
     open: Containers,
     magnitude: Magnitude,
-    cut: ShortToken,
+    cut: ShortBytes,
 }
 
 impl Lexer {
     pub(super) fn new() -> Self {
         Self {
-            state: State::Between(Gap::Value),
+            state: LexerState::Between(Gap::Value),
             base: 0,
             start: 0,
             key: false,
             escaped: false,
             open: Containers::default(),
             magnitude: Magnitude::default(),
-            cut: ShortToken::default(),
+            cut: ShortBytes::default(),
         }
     }
 
-    /// The next token that ends in `chunk` at or after `at`, or `None` when the next chunk is
-    /// needed.
+    /// The next token that ends in `chunk` at or after `at`.
     #[inline]
-    pub(super) fn next(
-        &mut self,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
+    pub(super) fn next(&mut self, chunk: &[u8], at: &mut usize) -> Lexed {
         while *at < chunk.len() {
             let token = match self.state {
-                State::Between(gap) => self.between(gap, chunk, at)?,
-                State::Text(letter) => self.text(letter, chunk, at)?,
-                State::Number(digits) => self.number(digits, chunk, at)?,
-                State::Word { word, seen } => self.word(word, seen, chunk, at)?,
+                LexerState::Between(gap) => self.between(gap, chunk, at)?,
+                LexerState::Text(letter) => self.text(letter, chunk, at)?,
+                LexerState::Number(digits) => self.number(digits, chunk, at)?,
+                LexerState::Word { word, seen } => self.word(word, seen, chunk, at)?,
             };
             if token.is_some() {
                 return Ok(token);
             }
         }
-        if matches!(self.state, State::Text(_) | State::Number(_)) {
-            self.cut.keep(chunk, self.start, self.base);
+        if matches!(self.state, LexerState::Text(_) | LexerState::Number(_)) {
+            self.keep_cut(chunk);
         }
         self.base += chunk.len() as u64;
         Ok(None)
     }
 
     /// Ends the body. A number at its very end is complete only here.
-    pub(super) fn finish(&mut self) -> Result<Option<Token>, SyntaxError> {
+    pub(super) fn finish(&mut self) -> Lexed {
         // Go feeds one space to find out whether the last value was complete, and reports that
         // space where none is allowed.
         let token = self.next(b" ", &mut 0)?;
@@ -164,14 +174,14 @@ impl Lexer {
 
     /// The string in which the body ended, if it was cut there.
     pub(super) fn unfinished_text(&self) -> Option<Token> {
-        let is_text = matches!(self.state, State::Text(_)) && !self.key;
+        let is_text = matches!(self.state, LexerState::Text(_)) && !self.key;
         let span = BodySpan { start: self.start, end: self.base };
         is_text.then_some(Token { kind: TokenKind::String { escaped: self.escaped }, span })
     }
 
     /// Whether the one value of the body is complete.
     pub(super) fn is_complete(&self) -> bool {
-        matches!(self.state, State::Between(Gap::End))
+        matches!(self.state, LexerState::Between(Gap::End))
     }
 
     /// The bytes of a token that [`Lexer::next`] just returned, unless it is longer than
@@ -180,7 +190,7 @@ impl Lexer {
     pub(super) fn short<'a>(&'a self, chunk: &'a [u8], token: Token) -> Option<&'a [u8]> {
         let length = usize::try_from(token.span.len()).ok().filter(|&n| n <= SHORT_BYTES_MAX)?;
         let Some(start) = token.span.start.checked_sub(self.base) else {
-            return self.cut.get(length);
+            return self.cut.bytes().get(..length);
         };
         let start = usize::try_from(start).ok()?;
         chunk.get(start..start + length)
@@ -190,15 +200,16 @@ impl Lexer {
         self.base + at as u64
     }
 
+    /// Keeps the part of the current token that is in `chunk`, since the token spans several chunks.
+    fn keep_cut(&mut self, chunk: &[u8]) {
+        let skip = usize::try_from(self.start.saturating_sub(self.base)).unwrap_or(usize::MAX);
+        self.cut.push(chunk.get(skip..).unwrap_or_default());
+    }
+
     /// Reads up to the next token, and that token as far as the chunk contains it.
     #[inline]
-    fn between(
-        &mut self,
-        mut gap: Gap,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
-        let in_object = self.open.innermost_is_object();
+    fn between(&mut self, mut gap: Gap, chunk: &[u8], at: &mut usize) -> Lexed {
+        let in_object = self.open.innermost_is_object;
         while let Some(&byte) = chunk.get(*at) {
             gap = match (byte, gap) {
                 (b' ' | b'\n' | b'\r' | b'\t', _) => gap,
@@ -218,17 +229,12 @@ impl Lexer {
             };
             *at += 1;
         }
-        self.state = State::Between(gap);
+        self.state = LexerState::Between(gap);
         Ok(None)
     }
 
     #[inline]
-    fn begin_value(
-        &mut self,
-        byte: u8,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
+    fn begin_value(&mut self, byte: u8, chunk: &[u8], at: &mut usize) -> Lexed {
         match byte {
             b'"' => self.begin_text(chunk, at, false),
             b'{' => self.open(TokenKind::ObjectStart, at).map(Some),
@@ -250,7 +256,7 @@ impl Lexer {
             let byte = if is_object { b'{' } else { b'[' };
             return Err(SyntaxError::Invalid { byte, context: "exceeded max depth" });
         }
-        self.state = State::Between(if is_object { Gap::FirstKey } else { Gap::FirstElement });
+        self.state = LexerState::Between(if is_object { Gap::FirstKey } else { Gap::FirstElement });
         Ok(self.bracket(kind, at))
     }
 
@@ -269,33 +275,23 @@ impl Lexer {
     }
 
     #[inline]
-    fn after_value(&self) -> State {
-        State::Between(if self.open.is_empty() { Gap::End } else { Gap::AfterValue })
+    fn after_value(&self) -> LexerState {
+        LexerState::Between(if self.open.depth == 0 { Gap::End } else { Gap::AfterValue })
     }
 
     /// Starts a text at its opening quote.
     #[inline]
-    fn begin_text(
-        &mut self,
-        chunk: &[u8],
-        at: &mut usize,
-        is_key: bool,
-    ) -> Result<Option<Token>, SyntaxError> {
+    fn begin_text(&mut self, chunk: &[u8], at: &mut usize, is_key: bool) -> Lexed {
         *at += 1;
         self.start = self.offset(*at);
         self.key = is_key;
         self.escaped = false;
-        self.cut.reset();
+        self.cut.clear();
         self.text(Letter::Plain, chunk, at)
     }
 
     #[inline]
-    fn text(
-        &mut self,
-        mut letter: Letter,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
+    fn text(&mut self, mut letter: Letter, chunk: &[u8], at: &mut usize) -> Lexed {
         loop {
             if letter == Letter::Plain {
                 *at = special::find(chunk, *at);
@@ -318,7 +314,7 @@ impl Lexer {
             };
             *at += 1;
         }
-        self.state = State::Text(letter);
+        self.state = LexerState::Text(letter);
         Ok(None)
     }
 
@@ -326,11 +322,11 @@ impl Lexer {
     fn end_text(&mut self, chunk: &[u8], at: &mut usize) -> Token {
         let span = BodySpan { start: self.start, end: self.offset(*at) };
         if self.start < self.base {
-            self.cut.keep(chunk.get(..*at).unwrap_or_default(), self.start, self.base);
+            self.keep_cut(chunk.get(..*at).unwrap_or_default());
         }
         *at += 1;
         if self.key {
-            self.state = State::Between(Gap::Colon);
+            self.state = LexerState::Between(Gap::Colon);
             return Token { kind: TokenKind::Key, span };
         }
         self.state = self.after_value();
@@ -338,28 +334,17 @@ impl Lexer {
     }
 
     /// Starts a word at its first letter.
-    fn begin_word(
-        &mut self,
-        word: &'static Word,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
+    fn begin_word(&mut self, word: &'static Word, chunk: &[u8], at: &mut usize) -> Lexed {
         self.start = self.offset(*at);
         *at += 1;
         self.word(word, 1, chunk, at)
     }
 
-    fn word(
-        &mut self,
-        word: &'static Word,
-        seen: usize,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
+    fn word(&mut self, word: &'static Word, seen: usize, chunk: &[u8], at: &mut usize) -> Lexed {
         let mut letters = word.letters.get(seen..).unwrap_or_default();
         while let [(letter, context), rest @ ..] = letters {
             let Some(&byte) = chunk.get(*at) else {
-                self.state = State::Word { word, seen: word.letters.len() - letters.len() };
+                self.state = LexerState::Word { word, seen: word.letters.len() - letters.len() };
                 return Ok(None);
             };
             if byte != *letter {
@@ -505,53 +490,6 @@ impl Containers {
             self.objects.get(innermost / 64).is_some_and(|word| word >> (innermost % 64) & 1 == 1)
         });
     }
-
-    #[inline]
-    fn innermost_is_object(&self) -> bool {
-        self.innermost_is_object
-    }
-
-    #[inline]
-    fn is_empty(&self) -> bool {
-        self.depth == 0
-    }
-}
-
-/// At most the first [`SHORT_BYTES_MAX`] bytes of a token that the end of a chunk has cut.
-#[derive(Debug)]
-struct ShortToken {
-    bytes: [u8; SHORT_BYTES_MAX],
-    length: usize,
-}
-
-impl Default for ShortToken {
-    fn default() -> Self {
-        Self { bytes: [0; SHORT_BYTES_MAX], length: 0 }
-    }
-}
-
-impl ShortToken {
-    /// Drops the last token. Call it where a token begins.
-    fn reset(&mut self) {
-        self.length = 0;
-    }
-
-    /// Keeps the part in `chunk`, which begins at `base`, of the token that begins at `start`.
-    fn keep(&mut self, chunk: &[u8], start: u64, base: u64) {
-        let skip = usize::try_from(start.saturating_sub(base)).unwrap_or(usize::MAX);
-        let bytes = chunk.get(skip..).unwrap_or_default();
-        let free = self.bytes.get_mut(self.length..).unwrap_or_default();
-        let count = free.len().min(bytes.len());
-        if let (Some(free), Some(bytes)) = (free.get_mut(..count), bytes.get(..count)) {
-            free.copy_from_slice(bytes);
-            self.length += count;
-        }
-    }
-
-    /// The first `length` bytes, if so many were kept.
-    fn get(&self, length: usize) -> Option<&[u8]> {
-        if length <= self.length { self.bytes.get(..length) } else { None }
-    }
 }
 
 /// Why a body is not JSON, in the texts of Go's decoder.
@@ -593,5 +531,49 @@ fn quote(byte: u8, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The control characters, the no-break space and the soft hyphen are not printable to Go.
         0x80..=0xa0 | 0xad => write!(f, r"'\u{byte:04x}'"),
         _ => write!(f, "'{}'", char::from(byte)),
+    }
+}
+
+/// At most [`SHORT_BYTES_MAX`] bytes of one token, collected from several pieces.
+#[derive(Debug)]
+pub(super) struct ShortBytes {
+    bytes: [u8; SHORT_BYTES_MAX],
+    length: usize,
+}
+
+impl Default for ShortBytes {
+    fn default() -> Self {
+        Self { bytes: [0; SHORT_BYTES_MAX], length: 0 }
+    }
+}
+
+impl ShortBytes {
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        self.length = 0;
+    }
+
+    /// Appends as much of `piece` as fits; false if that is not all of it.
+    #[inline]
+    pub(super) fn push(&mut self, piece: &[u8]) -> bool {
+        let free = self.bytes.get_mut(self.length..).unwrap_or_default();
+        let count = free.len().min(piece.len());
+        free.split_at_mut(count).0.copy_from_slice(piece.split_at(count).0);
+        self.length += count;
+        count == piece.len()
+    }
+
+    /// Appends one byte, if it fits.
+    #[inline]
+    pub(super) fn push_byte(&mut self, byte: u8) {
+        if let Some(free) = self.bytes.get_mut(self.length) {
+            *free = byte;
+            self.length += 1;
+        }
+    }
+
+    #[inline]
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.bytes.get(..self.length).unwrap_or_default()
     }
 }

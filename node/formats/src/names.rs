@@ -2,10 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use super::{canonical::unescape::Unescaper, json::SHORT_BYTES_MAX};
+use crate::{canonical::unescape::Unescaper, json::ShortBytes};
 
 /// A key that has a meaning in some body.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Name {
     Model,
     Stream,
@@ -63,11 +63,12 @@ pub(super) enum Name {
     MediaData,
     Features,
     MediaHashes,
+    #[default]
     Unknown,
 }
 
 /// A key as it is written in a body.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct JsonKey {
     pub(super) name: Name,
     /// Whether the spelling is exact. llm-d-router reads `model` and `stream` from a map, where
@@ -85,8 +86,10 @@ impl JsonKey {
         if name != Name::Unknown {
             return Self { name, exact: true };
         }
-        let mut spelling = Spelling::default();
-        let mut sink = |piece: &[u8]| spelling.push(piece);
+        let mut spelling = ShortBytes::default();
+        let mut sink = |piece: &[u8]| {
+            if spelling.push(piece) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
         let mut text = Unescaper::default();
         let done = text.feed(raw, &mut sink);
         if done.is_break() || text.finish(&mut sink).is_break() {
@@ -96,60 +99,23 @@ impl JsonKey {
         if name != Name::Unknown {
             return Self { name, exact: true };
         }
-        Self { name: Name::of(spelling.fold()), exact: false }
+        Self { name: Name::of(lower_case(spelling.bytes()).bytes()), exact: false }
     }
 }
 
-/// A decoded key.
-#[derive(Debug)]
-struct Spelling {
-    bytes: [u8; SHORT_BYTES_MAX],
-    length: usize,
-}
-
-impl Default for Spelling {
-    fn default() -> Self {
-        Self { bytes: [0; SHORT_BYTES_MAX], length: 0 }
-    }
-}
-
-impl Spelling {
-    fn push(&mut self, piece: &[u8]) -> ControlFlow<()> {
-        match self.bytes.get_mut(self.length..self.length + piece.len()) {
-            Some(free) => {
-                free.copy_from_slice(piece);
-                self.length += piece.len();
-                ControlFlow::Continue(())
-            }
-            None => ControlFlow::Break(()),
-        }
-    }
-
-    fn bytes(&self) -> &[u8] {
-        self.bytes.get(..self.length).unwrap_or_default()
-    }
-
-    /// The key in lower case. Besides the ASCII letters, two others have an ASCII lower case.
-    fn fold(&mut self) -> &[u8] {
-        let mut folded = 0;
-        let mut from = 0;
-        while from < self.length {
-            let rest = self.bytes.get(from..self.length).unwrap_or_default();
-            let (letter, width) = if rest.starts_with("\u{17f}".as_bytes()) {
-                (b's', 2)
-            } else if rest.starts_with("\u{212a}".as_bytes()) {
-                (b'k', 3)
-            } else {
-                (rest.first().copied().unwrap_or_default().to_ascii_lowercase(), 1)
-            };
-            if let Some(byte) = self.bytes.get_mut(folded) {
-                *byte = letter;
-            }
-            folded += 1;
-            from += width;
-        }
-        self.length = folded;
-        self.bytes()
+/// The key in lower case. Besides the ASCII letters, two others have an ASCII lower case.
+fn lower_case(mut key: &[u8]) -> ShortBytes {
+    let mut folded = ShortBytes::default();
+    loop {
+        let (letter, rest) = match key {
+            [] => return folded,
+            // U+017F, the long s, and U+212A, the Kelvin sign.
+            [0xc5, 0xbf, rest @ ..] => (b's', rest),
+            [0xe2, 0x84, 0xaa, rest @ ..] => (b'k', rest),
+            [letter, rest @ ..] => (letter.to_ascii_lowercase(), rest),
+        };
+        folded.push_byte(letter);
+        key = rest;
     }
 }
 

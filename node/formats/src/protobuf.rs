@@ -21,15 +21,6 @@ pub(super) enum Value {
     Fixed,
 }
 
-impl Value {
-    pub(super) fn bytes(self) -> Option<BodySpan> {
-        match self {
-            Self::Bytes(span) => Some(span),
-            Self::Number(_) | Self::Fixed => None,
-        }
-    }
-}
-
 /// A protobuf message within a body.
 pub(super) struct ProtobufMessage<'a> {
     body: ChunkReader<'a>,
@@ -38,32 +29,26 @@ pub(super) struct ProtobufMessage<'a> {
 }
 
 impl<'a> ProtobufMessage<'a> {
-    /// The message from `start` to `end` of `chunks`.
-    pub(super) fn new(chunks: &'a [Bytes], start: u64, end: u64) -> Self {
-        Self { body: ChunkReader::new(chunks), at: start, end }
+    /// The message at `span` of `chunks`.
+    pub(super) fn new(chunks: &'a [Bytes], span: BodySpan) -> Self {
+        Self { body: ChunkReader::new(chunks), at: span.start, end: span.end }
     }
 
     /// The message of a whole gRPC request. `None` if it is compressed, or incomplete.
     pub(super) fn framed(chunks: &'a [Bytes]) -> Option<Self> {
         let length: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        let mut message = Self::new(chunks, 0, length);
+        let mut message = Self::new(chunks, BodySpan { start: 0, end: length });
         let mut head = [0; FRAME_HEAD_BYTES];
         for byte in &mut head {
             *byte = message.byte()?;
         }
         let [0, length @ ..] = head else { return None };
-        message.shorten(u64::from(u32::from_be_bytes(length)))?;
-        Some(message)
-    }
-
-    /// Ends the message after `bytes` more. `None` if it has fewer.
-    pub(super) fn shorten(&mut self, bytes: u64) -> Option<()> {
-        self.end = self.at.checked_add(bytes).filter(|end| *end <= self.end)?;
-        Some(())
+        let end = message.at + u64::from(u32::from_be_bytes(length));
+        (end <= message.end).then_some(Self { end, ..message })
     }
 
     /// Passes each field's number and value to `take`. `None` if it is no protobuf message.
-    pub(super) fn fields(&mut self, mut take: impl FnMut(u64, Value)) -> Option<()> {
+    pub(super) fn fields(mut self, mut take: impl FnMut(u64, Value)) -> Option<()> {
         for _ in 0..FIELDS_MAX {
             if self.end <= self.at {
                 return Some(());
@@ -86,6 +71,17 @@ impl<'a> ProtobufMessage<'a> {
         None
     }
 
+    /// The last field of bytes with this number.
+    pub(super) fn bytes_field(self, wanted: u64) -> Option<BodySpan> {
+        let mut found = None;
+        self.fields(|number, value| {
+            if let (true, Value::Bytes(span)) = (number == wanted, value) {
+                found = Some(span);
+            }
+        })?;
+        found
+    }
+
     fn skip(&mut self, bytes: u64) -> Option<()> {
         self.at = self.at.checked_add(bytes).filter(|at| *at <= self.end)?;
         Some(())
@@ -103,7 +99,7 @@ impl<'a> ProtobufMessage<'a> {
         None
     }
 
-    pub(super) fn byte(&mut self) -> Option<u8> {
+    fn byte(&mut self) -> Option<u8> {
         let span = BodySpan { start: self.at, end: self.at + 1 };
         self.skip(1)?;
         let mut read = None;

@@ -16,12 +16,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use self::{
-    charset::Charset,
-    form::MultipartForm,
-    gather::{Findings, Gatherer},
-    model::ModelPlace,
-};
+use self::{charset::Charset, form::MultipartForm, gather::Gatherer, model::ModelPlace};
 use crate::{
     Api, Prompts,
     body::ChunkReader,
@@ -118,7 +113,7 @@ impl Scanner {
         }
     }
 
-    /// Says that more of the body may follow, which will not come here. It is read as far as it came.
+    /// Marks the body as cut short: more may follow, but the picker will not see it.
     pub fn cut(&mut self) {
         self.is_cut = true;
     }
@@ -137,17 +132,7 @@ impl Scanner {
                     let MultipartForm { model, stream } = MultipartForm::read(&boundary, chunks);
                     ScannedRequest { api, model, stream, ..Default::default() }
                 }
-                _ if api == Api::VllmGrpc => {
-                    grpc_request(chunks).unwrap_or_else(|| unread(Unread::Syntax))
-                }
-                _ if api == Api::VllmInference => {
-                    grpc::read_frontend(chunks).unwrap_or_else(|| unread(Unread::Syntax))
-                }
-                _ if let Some(inner) = api.of_vertex() => {
-                    let read =
-                        grpc::read_vertex(inner, chunks).map(|read| ScannedRequest { api, ..read });
-                    read.unwrap_or_else(|| unread(Unread::Syntax))
-                }
+                _ if let Some(request) = grpc::read(api, chunks) => request,
                 _ if api == Api::Passthrough => unread(Unread::Path),
                 _ => unread(Unread::Syntax),
             });
@@ -162,13 +147,9 @@ impl Scanner {
         // What follows cannot be read, but the server gets the model that was named before.
         let named = self.gatherer.named_model();
         let unread = |reason| {
-            let model = named.map(|(name, value)| Model {
-                name: name
-                    .map(|name| decode(&mut ChunkReader::new(chunks), name))
-                    .unwrap_or_default(),
-                place: Some(ModelPlace::Value(value)),
-            });
-            ScannedRequest { model: model.unwrap_or_default(), ..unread(reason) }
+            let Some((name, value)) = named else { return unread(reason) };
+            let model = Model { name: decode(chunks, name), place: Some(ModelPlace::Value(value)) };
+            ScannedRequest { model, ..unread(reason) }
         };
         match self.read_json(chunks) {
             Err(BodyRefusal::Payload { .. }) if may_have_prompt => Ok(unread(Unread::Prompt)),
@@ -179,7 +160,6 @@ impl Scanner {
     }
 
     fn read_json(mut self, chunks: &[Bytes]) -> Result<ScannedRequest, BodyRefusal> {
-        let api = self.gatherer.api();
         if let Some(wrong) = self.wrong {
             return Err(BodyRefusal::Syntax(wrong));
         }
@@ -192,39 +172,8 @@ impl Scanner {
             Err(SyntaxError::UnexpectedEnd) if self.is_cut => {}
             last => drop(last.map_err(BodyRefusal::Syntax)?),
         }
-        let found = self.gatherer.finish(chunks)?;
-        let Findings { model, model_value, members, stream, include_usage, prompts, .. } = found;
-        let mut body = ChunkReader::new(chunks);
-        let model = Model {
-            name: model.map(|span| decode(&mut body, span)).unwrap_or_default(),
-            place: Some(model_value.map_or(ModelPlace::Members(members), ModelPlace::Value)),
-        };
-        let mut cache_salt =
-            found.cache_salt.map(|span| decode(&mut body, span)).unwrap_or_default();
-        if let Some(adapter) = found.adapter {
-            cache_salt.push('\0');
-            cache_salt.push_str(&decode(&mut body, adapter));
-        }
-        let previous = found.previous_response.map(|span| decode(&mut body, span));
-        let unread = (api.has_prompt() && prompts.count() == 0).then_some(Unread::Prompt);
-        Ok(ScannedRequest {
-            api,
-            model,
-            stream,
-            include_usage,
-            cache_salt,
-            previous_response: previous.unwrap_or_default(),
-            prompts,
-            unread,
-        })
+        self.gatherer.finish(chunks)
     }
-}
-
-fn grpc_request(chunks: &[Bytes]) -> Option<ScannedRequest> {
-    let grpc::GrpcRequest { pieces, stream } = grpc::read_engine(chunks)?;
-    let unread = pieces.is_empty().then_some(Unread::Prompt);
-    let prompts = Prompts { pieces, each: false };
-    Some(ScannedRequest { api: Api::VllmGrpc, stream, prompts, unread, ..Default::default() })
 }
 
 /// The model that a body names in JSON whose prompt is not read because of its charset.
@@ -244,25 +193,22 @@ fn model_in_any_charset(api: Api, chunks: &[Bytes]) -> Option<Model> {
     let (name, value) = scanner.gatherer.named_model()?;
     let offset = |units: u64| u64::from(mark_bytes) + units * charset.unit_bytes();
     let in_body = |span: BodySpan| BodySpan { start: offset(span.start), end: offset(span.end) };
-    let mut written = Vec::new();
-    let _ = ChunkReader::new(chunks).read(in_body(name?), |piece| {
-        written.extend_from_slice(piece);
-        ControlFlow::Continue(())
-    });
+    let written = ChunkReader::new(chunks).copy(in_body(name?));
     let text = [Bytes::from(charset.decode(written))];
-    let name = decode(&mut ChunkReader::new(&text), BodySpan { start: 0, end: u64::MAX });
+    let name = decode(&text, Some(BodySpan { start: 0, end: u64::MAX }));
     Some(Model { name, place: Some(ModelPlace::Encoded(in_body(value), charset)) })
 }
 
-/// The text between two quotes, as Go decodes it.
-fn decode(body: &mut ChunkReader<'_>, span: BodySpan) -> String {
+/// The text between two quotes, as Go decodes it; empty without a span.
+fn decode(chunks: &[Bytes], span: Option<BodySpan>) -> String {
+    let Some(span) = span else { return String::new() };
     let mut bytes = Vec::new();
     let mut sink = |piece: &[u8]| {
         bytes.extend_from_slice(piece);
         ControlFlow::Continue(())
     };
     let mut text = Unescaper::default();
-    let _ = body.read(span, |raw| text.feed(raw, &mut sink));
+    let _ = ChunkReader::new(chunks).read(span, |raw| text.feed(raw, &mut sink));
     let _ = text.finish(&mut sink);
     let mut decoded = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

@@ -33,13 +33,6 @@ const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// Reads the usage in one frame.
 type ReadUsage = fn(&Bytes) -> Option<Usage>;
 
-/// How the usage in the responses of `api` is read; `None` if they are not gRPC, or carry JSON.
-pub(super) fn usage_of(api: Api) -> Option<ReadUsage> {
-    let usage_of: [(Api, ReadUsage); 2] =
-        [(Api::VllmGrpc, usage), (Api::VllmInference, frontend_usage)];
-    usage_of.into_iter().find(|(known, _)| *known == api).map(|(_, read)| read)
-}
-
 /// A response that is being read, frame by frame.
 #[derive(Debug)]
 pub(super) struct GrpcAnswer {
@@ -51,8 +44,11 @@ pub(super) struct GrpcAnswer {
 }
 
 impl GrpcAnswer {
-    pub(super) fn new(usage: ReadUsage) -> Self {
-        Self { usage, frame: Vec::new(), skipped: 0 }
+    /// Reads a response of `api`; `None` if those are not gRPC, or carry JSON.
+    pub(super) fn of(api: Api) -> Option<Self> {
+        let usage: ReadUsage = if api == Api::VllmGrpc { usage } else { frontend_usage };
+        let is_vllm = matches!(api, Api::VllmGrpc | Api::VllmInference);
+        is_vllm.then(|| Self { usage, frame: Vec::new(), skipped: 0 })
     }
 
     /// Takes the next chunk, and passes the usage of each message that it completes to `report`.
@@ -90,10 +86,10 @@ impl GrpcAnswer {
 
 fn usage(frame: &Bytes) -> Option<Usage> {
     let chunks = std::slice::from_ref(frame);
-    let (start, end) = (FRAME_HEAD_BYTES as u64, frame.len() as u64);
+    let whole = BodySpan { start: FRAME_HEAD_BYTES as u64, end: frame.len() as u64 };
     let mut usage = Usage::default();
     let mut inner = None;
-    ProtobufMessage::new(chunks, start, end).fields(|number, value| match (number, value) {
+    ProtobufMessage::new(chunks, whole).fields(|number, value| match (number, value) {
         // The prompt's field in a chunk, and in a complete answer.
         (1, Value::Bytes(span)) => inner = Some((2, span)),
         (2, Value::Bytes(span)) => inner = Some((3, span)),
@@ -104,7 +100,7 @@ fn usage(frame: &Bytes) -> Option<Usage> {
         _ => {}
     })?;
     if let Some((prompt, span)) = inner {
-        ProtobufMessage::new(chunks, span.start, span.end).fields(|number, value| {
+        ProtobufMessage::new(chunks, span).fields(|number, value| {
             let Value::Number(tokens) = value else { return };
             match number.checked_sub(prompt) {
                 Some(0) => usage.prompt_tokens = Some(tokens),
@@ -118,34 +114,19 @@ fn usage(frame: &Bytes) -> Option<Usage> {
 }
 
 fn frontend_usage(frame: &Bytes) -> Option<Usage> {
-    let chunks = std::slice::from_ref(frame);
-    let fields = |within: BodySpan, take: &mut dyn FnMut(u64, Value)| {
-        ProtobufMessage::new(chunks, within.start, within.end).fields(take)
-    };
-    let mut usage = Usage::default();
-    let (mut prompt, mut output, mut finish) = (None, None, None);
+    let message = |span| ProtobufMessage::new(std::slice::from_ref(frame), span);
     let whole = BodySpan { start: FRAME_HEAD_BYTES as u64, end: frame.len() as u64 };
-    fields(whole, &mut |number, value| match number {
-        1 => prompt = value.bytes(),
-        2 => output = value.bytes(),
-        _ => {}
-    })?;
-    if let Some(prompt) = prompt {
-        fields(prompt, &mut |number, value| {
+    let mut usage = Usage::default();
+    if let Some(prompt) = message(whole).bytes_field(1) {
+        message(prompt).fields(|number, value| {
             if let (1, Value::Number(tokens)) = (number, value) {
                 usage.prompt_tokens = Some(tokens);
             }
         })?;
     }
-    if let Some(output) = output {
-        fields(output, &mut |number, value| {
-            if number == 8 {
-                finish = value.bytes();
-            }
-        })?;
-    }
-    if let Some(finish) = finish {
-        fields(finish, &mut |number, value| match (number, value) {
+    let output = message(whole).bytes_field(2);
+    if let Some(finish) = output.and_then(|output| message(output).bytes_field(8)) {
+        message(finish).fields(|number, value| match (number, value) {
             (1, Value::Number(tokens)) => usage.completion_tokens = Some(tokens),
             (9, Value::Number(tokens)) => usage.cached_tokens = Some(tokens),
             _ => {}

@@ -2,7 +2,7 @@
 
 use memchr::{memchr, memmem};
 
-/// Longer ids are none.
+/// A longer string is not taken for an id.
 const ID_BYTES_MAX: usize = 256;
 
 /// The id that an answer begins with, in one body or in the first event of a stream. `None` if `chunk`, which is the

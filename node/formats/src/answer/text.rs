@@ -26,7 +26,7 @@ static THOUGHTS: LazyLock<[Finder<'static>; 5]> = LazyLock::new(|| {
     .map(Finder::new)
 });
 
-/// Thoughts begin within so many chunks, and before the text.
+/// Thoughts begin within this many chunks, and before the text.
 const OPENING_CHUNKS: u8 = 8;
 
 /// Reads one answer in constant memory.
@@ -43,7 +43,7 @@ pub struct AnswerText {
 #[derive(Clone, Copy, Debug)]
 enum AnswerPosition {
     Searching,
-    /// The last chunk ended with so many bytes of the key.
+    /// The last chunk ended with this many bytes of the key.
     InKey(usize),
     BeforeValue,
     InString {

@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use crate::body::TextSink;
+
 /// Drops the white space between the tokens of one valid JSON value.
 #[derive(Debug, Default)]
 pub(super) struct Compactor {
@@ -10,11 +12,7 @@ pub(super) struct Compactor {
 }
 
 impl Compactor {
-    pub(super) fn feed(
-        &mut self,
-        mut raw: &[u8],
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    pub(super) fn feed(&mut self, mut raw: &[u8], sink: &mut impl TextSink) -> ControlFlow<()> {
         while !raw.is_empty() {
             let kept = self.run(raw);
             let (run, rest) = raw.split_at_checked(kept).unwrap_or((raw, &[]));

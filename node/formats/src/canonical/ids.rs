@@ -2,7 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use super::super::json::{SHORT_BYTES_MAX, whole};
+use crate::{
+    body::TextSink,
+    json::{ShortBytes, whole},
+};
 
 /// The id of a JSON number in any notation: an integer that fits a `u32`.
 pub(in super::super) fn token_id(literal: &[u8]) -> Option<u32> {
@@ -36,7 +39,7 @@ impl Default for Converted {
 }
 
 impl Converted {
-    fn put(&mut self, id: u32, sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>) -> ControlFlow<()> {
+    fn put(&mut self, id: u32, sink: &mut impl TextSink) -> ControlFlow<()> {
         if let Some(free) = self.bytes.get_mut(self.length..self.length + 4) {
             free.copy_from_slice(&id.to_le_bytes());
             self.length += 4;
@@ -48,66 +51,49 @@ impl Converted {
         sink(&self.bytes)
     }
 
-    fn finish(&mut self, sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>) -> ControlFlow<()> {
+    fn finish(&mut self, sink: &mut impl TextSink) -> ControlFlow<()> {
         let bytes = self.bytes.get(..self.length).unwrap_or_default();
         if bytes.is_empty() { ControlFlow::Continue(()) } else { sink(bytes) }
     }
 }
 
 /// Reads the inside of a JSON array of token ids.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Ids {
-    literal: [u8; SHORT_BYTES_MAX],
-    literal_length: usize,
+    literal: ShortBytes,
     converted: Converted,
 }
 
-impl Default for Ids {
-    fn default() -> Self {
-        Self { literal: [0; SHORT_BYTES_MAX], literal_length: 0, converted: Converted::default() }
-    }
-}
-
 impl Ids {
-    pub(super) fn feed(
-        &mut self,
-        raw: &[u8],
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    pub(super) fn feed(&mut self, raw: &[u8], sink: &mut impl TextSink) -> ControlFlow<()> {
         let mut rest = raw;
         while let Some((&byte, after)) = rest.split_first() {
             rest = after;
             if matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n') {
-                if 0 < self.literal_length {
+                if !self.literal.bytes().is_empty() {
                     self.id(sink)?;
                 }
                 if let Some((id, digits)) = whole(rest) {
                     rest = rest.get(digits..).unwrap_or_default();
                     self.converted.put(id, sink)?;
                 }
-            } else if let Some(free) = self.literal.get_mut(self.literal_length) {
-                *free = byte;
-                self.literal_length += 1;
+            } else {
+                self.literal.push_byte(byte);
             }
         }
         ControlFlow::Continue(())
     }
 
-    pub(super) fn finish(
-        &mut self,
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    pub(super) fn finish(&mut self, sink: &mut impl TextSink) -> ControlFlow<()> {
         self.id(sink)?;
         self.converted.finish(sink)
     }
 
-    fn id(&mut self, sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>) -> ControlFlow<()> {
-        let literal = self.literal.get(..self.literal_length).unwrap_or_default();
-        self.literal_length = 0;
-        match token_id(literal) {
-            Some(id) if !literal.is_empty() => self.converted.put(id, sink),
-            _ => ControlFlow::Continue(()),
-        }
+    fn id(&mut self, sink: &mut impl TextSink) -> ControlFlow<()> {
+        let id =
+            Some(self.literal.bytes()).filter(|literal| !literal.is_empty()).and_then(token_id);
+        self.literal.clear();
+        id.map_or(ControlFlow::Continue(()), |id| self.converted.put(id, sink))
     }
 }
 
@@ -120,11 +106,7 @@ pub(super) struct Varints {
 }
 
 impl Varints {
-    pub(super) fn feed(
-        &mut self,
-        raw: &[u8],
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    pub(super) fn feed(&mut self, raw: &[u8], sink: &mut impl TextSink) -> ControlFlow<()> {
         for &byte in raw {
             self.id |= u32::from(byte & 0x7f).checked_shl(self.shift).unwrap_or_default();
             self.shift = self.shift.saturating_add(7);
@@ -136,10 +118,7 @@ impl Varints {
         ControlFlow::Continue(())
     }
 
-    pub(super) fn finish(
-        &mut self,
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    pub(super) fn finish(&mut self, sink: &mut impl TextSink) -> ControlFlow<()> {
         self.converted.finish(sink)
     }
 }

@@ -12,12 +12,15 @@ use imagesize::ImageSize;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::TOKEN_BYTES;
-use crate::{body::ChunkReader, json::BodySpan};
+use crate::{
+    body::{ChunkReader, TextSink},
+    json::BodySpan,
+};
 
 /// Characters of an image's data in which its size is looked for. Photographs may have a preview in front of it.
 const HEAD_CHARACTERS_MAX: usize = 64 << 10;
 
-/// What begins so is elsewhere.
+/// Data that begins like this is a link, not a file.
 const ADDRESS: &[u8] = b"http";
 
 /// A data URL says what it has before its data.
@@ -26,7 +29,7 @@ const PREFIX_CHARACTERS_MAX: usize = 100;
 /// Pixels for each token, as engines of the Qwen family have them.
 const PIXELS_PER_TOKEN: usize = 1024;
 
-/// The same engines make so many tokens of a second of audio.
+/// The same engines make this many tokens of a second of audio.
 const TOKENS_PER_SECOND: u64 = 25;
 
 /// Bytes for a second of compressed audio: 128 kbit/s.
@@ -61,7 +64,8 @@ pub(super) fn audio_tokens(body: &mut ChunkReader<'_>, span: BodySpan) -> Option
     Some(u32::try_from(tokens).unwrap_or(u32::MAX).clamp(1, MEDIUM_TOKENS_MAX))
 }
 
-/// The first bytes of a file that is there as base64 or a data URL, from so many characters; `None` if it is elsewhere.
+/// The first bytes of a file that is there as base64 or a data URL, from up to `characters_max`
+/// characters; `None` for a link.
 fn head(body: &mut ChunkReader<'_>, span: BodySpan, characters_max: usize) -> Option<Vec<u8>> {
     let mut head = Vec::new();
     let _ = body.read(span, |raw| {
@@ -116,27 +120,22 @@ impl Medium {
             Self::Video => VIDEO_TOKENS.into(),
         }
     }
-}
 
-/// A digest of a medium's URL or data, repeated to the length of the tokens that it represents.
-pub(super) struct MediumPlaceholder {
-    bytes: u64,
-    digest: Xxh3,
-}
-
-impl MediumPlaceholder {
-    pub(super) fn new(medium: Medium) -> Self {
-        Self { bytes: medium.tokens() * TOKEN_BYTES, digest: Xxh3::new() }
-    }
-
-    /// Takes the next bytes of the URL or data, as they are in the body.
-    pub(super) fn feed(&mut self, raw: &[u8]) {
-        self.digest.update(raw);
-    }
-
-    pub(super) fn finish(self, sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>) -> ControlFlow<()> {
-        let digest = self.digest.digest128().to_le_bytes();
-        let mut left = self.bytes;
+    /// Passes what stands for it to `sink`: a digest of its URL or data at `span`, repeated to the
+    /// length of its tokens.
+    pub(super) fn read(
+        self,
+        body: &mut ChunkReader<'_>,
+        span: BodySpan,
+        sink: &mut impl TextSink,
+    ) -> ControlFlow<()> {
+        let mut digest = Xxh3::new();
+        let _ = body.read(span, |raw| {
+            digest.update(raw);
+            ControlFlow::Continue(())
+        });
+        let digest = digest.digest128().to_le_bytes();
+        let mut left = self.tokens() * TOKEN_BYTES;
         while 0 < left {
             let count = usize::try_from(left).unwrap_or(usize::MAX).min(digest.len());
             sink(digest.get(..count).unwrap_or_default())?;

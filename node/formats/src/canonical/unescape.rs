@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use super::super::json::special;
+use crate::{body::TextSink, json::special};
 
 /// The position within an escape sequence.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,7 +28,7 @@ impl Unescaper {
     pub(in super::super) fn feed(
         &mut self,
         mut raw: &[u8],
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
+        sink: &mut impl TextSink,
     ) -> ControlFlow<()> {
         while let Some((&first, rest)) = raw.split_first() {
             match self.escape {
@@ -76,18 +76,11 @@ impl Unescaper {
     }
 
     /// Ends the string.
-    pub(in super::super) fn finish(
-        &mut self,
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    pub(in super::super) fn finish(&mut self, sink: &mut impl TextSink) -> ControlFlow<()> {
         if self.high.take().is_some() { sink(REPLACEMENT) } else { ControlFlow::Continue(()) }
     }
 
-    fn unit(
-        &mut self,
-        unit: u32,
-        sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
+    fn unit(&mut self, unit: u32, sink: &mut impl TextSink) -> ControlFlow<()> {
         if let (Some(high), 0xdc00..0xe000) = (self.high, unit) {
             self.high = None;
             return character(0x10000 + ((high - 0xd800) << 10) + (unit - 0xdc00), sink);
@@ -103,7 +96,7 @@ impl Unescaper {
 
 const REPLACEMENT: &[u8] = "\u{fffd}".as_bytes();
 
-fn character(code: u32, sink: &mut impl FnMut(&[u8]) -> ControlFlow<()>) -> ControlFlow<()> {
+fn character(code: u32, sink: &mut impl TextSink) -> ControlFlow<()> {
     let character = char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER);
     sink(character.encode_utf8(&mut [0; 4]).as_bytes())
 }

@@ -2,7 +2,9 @@
 
 use std::cmp::Ordering;
 
-use super::{BodySpan, INFINITY, JsonNumber, Lexer, State, SyntaxError, Token, TokenKind};
+use super::{
+    BodySpan, INFINITY, JsonNumber, Lexed, Lexer, LexerState, SyntaxError, Token, TokenKind,
+};
 
 /// What the next byte of a number may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,18 +62,13 @@ impl Digits {
 impl Lexer {
     /// Starts a number at its sign or first digit.
     #[inline]
-    pub(super) fn begin_number(
-        &mut self,
-        byte: u8,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
+    pub(super) fn begin_number(&mut self, byte: u8, chunk: &[u8], at: &mut usize) -> Lexed {
         self.start = self.offset(*at);
         if let Some((whole, digits)) = whole(chunk.get(*at..).unwrap_or_default()) {
             *at += digits;
             return Ok(Some(self.end_number(*at, JsonNumber::Whole(whole))));
         }
-        self.cut.reset();
+        self.cut.clear();
         self.magnitude = Magnitude::default();
         let digits = match byte {
             b'-' => Digits::Signed,
@@ -83,12 +80,7 @@ impl Lexer {
         self.number(digits, chunk, at)
     }
 
-    pub(super) fn number(
-        &mut self,
-        mut digits: Digits,
-        chunk: &[u8],
-        at: &mut usize,
-    ) -> Result<Option<Token>, SyntaxError> {
+    pub(super) fn number(&mut self, mut digits: Digits, chunk: &[u8], at: &mut usize) -> Lexed {
         while let Some(&byte) = chunk.get(*at) {
             if (digits, byte) == (Digits::Signed, b'I') {
                 *at += 1;
@@ -96,7 +88,7 @@ impl Lexer {
             }
             let Some(next) = digits.after(byte)? else {
                 if self.start < self.base {
-                    self.cut.keep(chunk.get(..*at).unwrap_or_default(), self.start, self.base);
+                    self.keep_cut(chunk.get(..*at).unwrap_or_default());
                 }
                 let is_too_large = self.magnitude.overflows();
                 let number = if is_too_large { JsonNumber::TooLarge } else { JsonNumber::Other };
@@ -106,14 +98,14 @@ impl Lexer {
             digits = next;
             *at += 1;
         }
-        self.state = State::Number(digits);
+        self.state = LexerState::Number(digits);
         Ok(None)
     }
 
     /// Skips the plain integers that follow in the current array, as far as the chunk contains
     /// them: this makes reading a prompt of token ids several times faster.
     pub(in super::super) fn skip_integers(&mut self, chunk: &[u8], at: &mut usize) {
-        if self.open.innermost_is_object() {
+        if self.open.innermost_is_object {
             return;
         }
         while let Some(b',') = chunk.get(*at) {
@@ -225,15 +217,8 @@ impl Magnitude {
             return false;
         }
         let exponent = if self.exponent_is_negative { -self.exponent } else { self.exponent };
-        match (self.scale + exponent).cmp(&(LARGEST_SCALE)) {
-            Ordering::Less => false,
-            Ordering::Greater => true,
-            // Missing digits are zeros, and the last digit of `LARGEST` is not zero.
-            Ordering::Equal => match self.order {
-                Ordering::Less => false,
-                Ordering::Greater => true,
-                Ordering::Equal => LARGEST.len() <= self.compared,
-            },
-        }
+        // Missing digits are zeros, and the last digit of `LARGEST` is not zero.
+        let digits = self.order.then(self.compared.cmp(&LARGEST.len()));
+        (self.scale + exponent).cmp(&LARGEST_SCALE).then(digits).is_ge()
     }
 }

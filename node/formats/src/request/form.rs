@@ -1,7 +1,5 @@
 //! Reads the model from a form, as transcriptions have it beside their audio.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 use memchr::memmem;
 
@@ -33,11 +31,7 @@ impl MultipartForm {
         let end_from = length.saturating_sub(FIELDS_BYTES).max(FIELDS_BYTES);
         let delimiter = format!("--{boundary}\r\n");
         for (start, end) in [(0, FIELDS_BYTES.min(length)), (end_from, length)] {
-            let mut text = Vec::new();
-            let _ = ChunkReader::new(chunks).read(BodySpan { start, end }, |raw| {
-                text.extend_from_slice(raw);
-                ControlFlow::Continue(())
-            });
+            let text = ChunkReader::new(chunks).copy(BodySpan { start, end });
             for at in memmem::find_iter(&text, delimiter.as_bytes()).take(PARTS_MAX) {
                 form.take_part(&text, at + delimiter.len(), start);
             }

@@ -4,7 +4,6 @@ mod chat;
 mod findings;
 mod prompt;
 
-pub(super) use findings::Findings;
 use smallvec::SmallVec;
 
 use self::{
@@ -39,11 +38,11 @@ struct Skipped {
 /// hashed as they are, which costs no more than a look at them.
 const LONG_STRING_BYTES: u64 = 1024;
 
-/// Most long strings that are kept in mind. Further ones are hashed as they are.
+/// Most long strings that are remembered. Further ones are hashed as they are.
 const LONG_STRINGS_MAX: usize = 1024;
 
 /// The state of reading one body.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Gatherer {
     api: Api,
     root: Option<Root>,
@@ -76,30 +75,7 @@ pub(super) struct Gatherer {
 
 impl Gatherer {
     pub(super) fn new(api: Api) -> Self {
-        Self {
-            api,
-            root: None,
-            places: SmallVec::new(),
-            skipped: None,
-            key: JsonKey::UNKNOWN,
-            is_mistyped: false,
-            too_large: None,
-            model: None,
-            model_value: None,
-            stream: false,
-            include_usage: false,
-            cache_salt: None,
-            adapter: None,
-            preface: None,
-            input: None,
-            template: SmallVec::new(),
-            long_strings: SmallVec::new(),
-            system: SystemPrompt::default(),
-            pieces: PromptPieces::default(),
-            media: PromptPieces::default(),
-            prompt: PromptList::default(),
-            chat: Chat::default(),
-        }
+        Self { api, ..Self::default() }
     }
 
     pub(super) fn api(&self) -> Api {
@@ -163,11 +139,7 @@ impl Gatherer {
                     self.long_strings.push(token.span);
                 }
             }
-            TokenKind::Key
-            | TokenKind::Number(_)
-            | TokenKind::True
-            | TokenKind::False
-            | TokenKind::Null => {}
+            _ => {}
         }
         if 0 < skipped.depth {
             skipped.is_empty = false;
@@ -238,10 +210,7 @@ impl Gatherer {
             Some(JsonContainer::Message) => self.message_member(key.name, token),
             Some(JsonContainer::Parts) => self.part(token),
             Some(JsonContainer::Part) => self.part_member(key.name, token, short),
-            Some(JsonContainer::Medium(medium)) => {
-                let medium = *medium;
-                self.medium_member(medium, key.name, token)
-            }
+            Some(&JsonContainer::Medium(medium)) => self.medium_member(medium, key.name, token),
             Some(JsonContainer::Calls) => self.call(token),
             Some(JsonContainer::Call | JsonContainer::CalledFunction) => {
                 self.call_member(key.name, token)
@@ -268,25 +237,7 @@ impl Gatherer {
             Some(JsonContainer::Message) => self.end_message(),
             Some(JsonContainer::Part) => self.end_part(),
             Some(JsonContainer::Call) => self.chat.end_call(),
-            Some(
-                JsonContainer::Root
-                | JsonContainer::StreamOptions
-                | JsonContainer::Messages
-                | JsonContainer::Parts
-                | JsonContainer::Medium(_)
-                | JsonContainer::Calls
-                | JsonContainer::CalledFunction
-                | JsonContainer::Reasoning
-                | JsonContainer::System
-                | JsonContainer::SystemBlock
-                | JsonContainer::Blocks
-                | JsonContainer::Block
-                | JsonContainer::Source
-                | JsonContainer::Features
-                | JsonContainer::MediaHashes
-                | JsonContainer::Media,
-            )
-            | None => {}
+            _ => {}
         }
     }
 
@@ -304,35 +255,25 @@ impl Gatherer {
             | TokenKind::ObjectEnd
             | TokenKind::ArrayEnd => other("bool"),
         });
-        if token.kind == TokenKind::ObjectStart {
-            Interest::Enter(JsonContainer::Root)
-        } else {
-            Interest::None
-        }
+        enter_object(token, JsonContainer::Root)
     }
 
     #[inline]
     fn member(&mut self, key: JsonKey, token: Token) -> Interest {
         match key.name {
             Name::Model if key.exact => {
-                self.model = matches!(token.kind, TokenKind::String { .. }).then_some(token.span);
+                self.model = token.string();
                 return Interest::Keep(KeptValue::Model);
             }
             Name::Stream if key.exact => self.stream = token.kind == TokenKind::True,
             Name::StreamOptions if key.exact => {
                 self.include_usage = false;
-                if token.kind == TokenKind::ObjectStart {
-                    return Interest::Enter(JsonContainer::StreamOptions);
-                }
+                return enter_object(token, JsonContainer::StreamOptions);
             }
             Name::CacheSalt | Name::ExtraKey => {
-                if matches!(token.kind, TokenKind::String { .. }) {
-                    self.cache_salt = Some(token.span);
-                }
+                self.cache_salt = token.string().or(self.cache_salt);
             }
-            Name::AdapterPath => {
-                self.adapter = matches!(token.kind, TokenKind::String { .. }).then_some(token.span);
-            }
+            Name::AdapterPath => self.adapter = token.string(),
             name => return self.prompt_part(name, token),
         }
         Interest::None
@@ -369,7 +310,7 @@ impl Gatherer {
     }
 }
 
-/// Reads an element of a list if it is an object.
+/// Reads the contents of a value if it is an object.
 fn enter_object(token: Token, container: JsonContainer) -> Interest {
     let is_object = token.kind == TokenKind::ObjectStart;
     if is_object { Interest::Enter(container) } else { Interest::None }
@@ -457,6 +398,14 @@ impl PromptPieces {
         self.is_full |= PIECES_MAX <= self.kept.len();
         if !self.is_full {
             self.kept.push(piece);
+        }
+    }
+
+    /// Adds the text of `token`, if it is a string that is not empty.
+    #[inline]
+    fn push_string(&mut self, token: Token) {
+        if let Some(piece) = TextPiece::of_string(token) {
+            self.push(piece);
         }
     }
 

@@ -5,7 +5,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::charset::Charset;
-use crate::{body::ChunkReader, json::BodySpan};
+use crate::{
+    body::{ChunkReader, clamp},
+    json::BodySpan,
+};
 
 /// The requested model and its position in the body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,10 +49,7 @@ impl Model {
         let mut rewritten = Vec::with_capacity(chunks.len() + 2);
         let mut base = 0;
         for chunk in chunks {
-            let offset = |at: u64| {
-                let inside = at.saturating_sub(base);
-                usize::try_from(inside).unwrap_or(usize::MAX).min(chunk.len())
-            };
+            let offset = |at: u64| clamp(at.saturating_sub(base), chunk.len());
             let (before, after) = (offset(cut.start), offset(cut.end));
             base += chunk.len() as u64;
             rewritten.push(chunk.slice(..before));

@@ -20,12 +20,12 @@ pub(super) struct Chat {
     role: Option<TextPiece>,
     /// The calls of tools in the current message, which follow its content.
     calls: SmallVec<[TextPiece; 4]>,
-    /// The one that is read.
+    /// The call that is being read.
     pub(super) call: ToolCall,
     part: ContentPart,
 }
 
-/// A call of a tool. Its id does not count: another time, it is another one.
+/// A call of a tool. Its id does not count, since it differs from one request to the next.
 #[derive(Debug, Default)]
 pub(super) struct ToolCall {
     name: Option<TextPiece>,
@@ -101,21 +101,15 @@ impl Gatherer {
     #[inline]
     pub(super) fn message_member(&mut self, name: Name, token: Token) -> Interest {
         match (name, token.kind) {
-            (Name::Role, TokenKind::String { escaped }) => {
-                let role = TextPiece::text(token.span, escaped);
-                self.chat.role = (!token.span.is_empty()).then_some(role);
-            }
+            (Name::Role, TokenKind::String { .. }) => self.chat.role = TextPiece::of_string(token),
             (Name::Content, kind) => {
                 self.pieces.kept.truncate(self.chat.start + 1);
-                match kind {
-                    TokenKind::String { escaped } if !token.span.is_empty() => {
-                        self.pieces.push(TextPiece::text(token.span, escaped));
-                    }
-                    TokenKind::ArrayStart if self.api == Api::Messages => {
-                        return Interest::Enter(JsonContainer::Blocks);
-                    }
-                    TokenKind::ArrayStart => return Interest::Enter(JsonContainer::Parts),
-                    _ => {}
+                self.pieces.push_string(token);
+                if kind == TokenKind::ArrayStart && self.api == Api::Messages {
+                    return Interest::Enter(JsonContainer::Blocks);
+                }
+                if kind == TokenKind::ArrayStart {
+                    return Interest::Enter(JsonContainer::Parts);
                 }
             }
             (Name::ToolCalls, kind) => {
@@ -147,12 +141,7 @@ impl Gatherer {
 
     /// A member of a call, or of the function in it.
     pub(super) fn call_member(&mut self, name: Name, token: Token) -> Interest {
-        let text = match token.kind {
-            TokenKind::String { escaped } if !token.span.is_empty() => {
-                Some(TextPiece::text(token.span, escaped))
-            }
-            _ => None,
-        };
+        let text = TextPiece::of_string(token);
         match (name, token.kind) {
             (Name::Function, TokenKind::ObjectStart) => {
                 return Interest::Enter(JsonContainer::CalledFunction);
@@ -185,17 +174,9 @@ impl Gatherer {
 
     /// An element of `content`: a part, or a text alone.
     pub(super) fn part(&mut self, token: Token) -> Interest {
-        match token.kind {
-            TokenKind::ObjectStart => {
-                self.chat.part = ContentPart::default();
-                Interest::Enter(JsonContainer::Part)
-            }
-            TokenKind::String { escaped } if !token.span.is_empty() => {
-                self.pieces.push(TextPiece::text(token.span, escaped));
-                Interest::None
-            }
-            _ => Interest::None,
-        }
+        self.chat.part = ContentPart::default();
+        self.pieces.push_string(token);
+        enter_object(token, JsonContainer::Part)
     }
 
     pub(super) fn part_member<'a>(
@@ -209,9 +190,8 @@ impl Gatherer {
                 let key = short().map_or(JsonKey::UNKNOWN, JsonKey::read);
                 self.chat.part.kind = key.exact.then_some(key.name);
             }
-            (Name::Text | Name::Thinking, TokenKind::String { escaped }) => {
-                let text = TextPiece::text(token.span, escaped);
-                self.chat.part.text = (!token.span.is_empty()).then_some(text);
+            (Name::Text | Name::Thinking, TokenKind::String { .. }) => {
+                self.chat.part.text = TextPiece::of_string(token);
             }
             // An address or embeddings count, wherever they stand.
             (Name::Uuid, _) if self.chat.part.medium.is_some() => {}
@@ -276,21 +256,13 @@ impl Gatherer {
         }
         self.system.pieces.clear();
         self.system.has_blocks = token.kind == TokenKind::ArrayStart;
-        match token.kind {
-            TokenKind::String { escaped } if !token.span.is_empty() => {
-                self.system.pieces.push(TextPiece::text(token.span, escaped));
-                Interest::None
-            }
-            TokenKind::ArrayStart => Interest::Enter(JsonContainer::System),
-            _ => Interest::None,
-        }
+        self.system.pieces.push_string(token);
+        if self.system.has_blocks { Interest::Enter(JsonContainer::System) } else { Interest::None }
     }
 
     pub(super) fn system_block_member(&mut self, name: Name, token: Token) -> Interest {
-        if let (Name::Text, TokenKind::String { escaped }) = (name, token.kind)
-            && !token.span.is_empty()
-        {
-            self.system.pieces.push(TextPiece::text(token.span, escaped));
+        if name == Name::Text {
+            self.system.pieces.push_string(token);
         }
         Interest::None
     }
@@ -299,14 +271,11 @@ impl Gatherer {
     /// marks for the cache, ids and signatures do not.
     pub(super) fn block_member(&mut self, name: Name, token: Token) -> Interest {
         match (name, token.kind) {
-            (
-                Name::Text | Name::Thinking | Name::CalledTool | Name::Content,
-                TokenKind::String { escaped },
-            ) if !token.span.is_empty() => {
-                self.pieces.push(TextPiece::text(token.span, escaped));
-            }
             (Name::Content, TokenKind::ArrayStart) => {
                 return Interest::Enter(JsonContainer::Blocks);
+            }
+            (Name::Text | Name::Thinking | Name::CalledTool | Name::Content, _) => {
+                self.pieces.push_string(token);
             }
             (Name::Input, TokenKind::ObjectStart) => return Interest::Keep(KeptValue::Block),
             (Name::Source, TokenKind::ObjectStart) => {

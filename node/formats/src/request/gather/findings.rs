@@ -11,22 +11,8 @@ use crate::{
     body::ChunkReader,
     canonical::{FixedText, Medium, TextPiece},
     json::BodySpan,
-    request::BodyRefusal,
+    request::{BodyRefusal, Model, ScannedRequest, Unread, decode, model::ModelPlace},
 };
-
-/// The parts of a valid body that a pick needs.
-#[derive(Debug)]
-pub(in crate::request) struct Findings {
-    pub(in crate::request) model: Option<BodySpan>,
-    pub(in crate::request) model_value: Option<BodySpan>,
-    pub(in crate::request) members: u64,
-    pub(in crate::request) stream: bool,
-    pub(in crate::request) include_usage: bool,
-    pub(in crate::request) cache_salt: Option<BodySpan>,
-    pub(in crate::request) adapter: Option<BodySpan>,
-    pub(in crate::request) previous_response: Option<BodySpan>,
-    pub(in crate::request) prompts: Prompts,
-}
 
 /// Most bytes of a too large number that a refusal quotes.
 const LITERAL_BYTES_MAX: u64 = 1024;
@@ -34,8 +20,8 @@ const LITERAL_BYTES_MAX: u64 = 1024;
 /// The beginning of a long string that tells whether it is a file: prose has a space by then.
 const ENCODED_BYTES: u64 = 64;
 
-/// How a text begins with which Claude Code counts its requests. It differs each time, and engines leave
-/// it out of the prompt.
+/// The start of a block that Claude Code adds for billing. The block differs in each request, and
+/// engines leave it out of the prompt.
 const BILLING_HEADER: &[u8] = b"x-anthropic-billing-header";
 
 /// Pieces in front of those that were gathered.
@@ -43,7 +29,7 @@ type Front = SmallVec<[TextPiece; 8]>;
 
 impl Gatherer {
     /// Ends the body, which is known to be JSON.
-    pub(in crate::request) fn finish(mut self, chunks: &[Bytes]) -> Result<Findings, BodyRefusal> {
+    pub(crate) fn finish(mut self, chunks: &[Bytes]) -> Result<ScannedRequest, BodyRefusal> {
         if self.places.contains(&JsonContainer::Message) {
             // The body was cut within it.
             self.end_message();
@@ -54,7 +40,9 @@ impl Gatherer {
             Some(Root::Other { found }) => return Err(BodyRefusal::NotAnObject { found }),
         };
         if let Some(span) = self.too_large {
-            return Err(BodyRefusal::NumberTooLarge { literal: literal(chunks, span) });
+            let literal = ChunkReader::new(chunks).copy(span.first(LITERAL_BYTES_MAX));
+            let literal = String::from_utf8_lossy(&literal).into_owned();
+            return Err(BodyRefusal::NumberTooLarge { literal });
         }
         if self.api.refusal().is_some() && (self.is_mistyped || !self.has_payload()) {
             return Err(BodyRefusal::Payload { api: self.api });
@@ -64,27 +52,33 @@ impl Gatherer {
         }
         if !self.prompt.each {
             self.put_first(chunks);
-            self.put_media();
         }
-        let Self { model, model_value, stream, include_usage, cache_salt, adapter, .. } = self;
-        let previous_response = self.prompt.previous_response;
         let mut prompts = Prompts { pieces: self.pieces.kept, each: self.prompt.each };
+        if !prompts.each {
+            prompts.surround(self.media.kept);
+            prompts.pieces.truncate(PIECES_MAX);
+        }
         prompts.measure_media(chunks);
-        Ok(Findings {
-            model,
-            model_value,
-            members,
-            stream,
-            include_usage,
+        let mut cache_salt = decode(chunks, self.cache_salt);
+        if self.adapter.is_some() {
+            cache_salt.push('\0');
+            cache_salt.push_str(&decode(chunks, self.adapter));
+        }
+        let place = self.model_value.map_or(ModelPlace::Members(members), ModelPlace::Value);
+        Ok(ScannedRequest {
+            api: self.api,
+            model: Model { name: decode(chunks, self.model), place: Some(place) },
+            stream: self.stream,
+            include_usage: self.include_usage,
             cache_salt,
-            adapter,
-            previous_response,
+            previous_response: decode(chunks, self.prompt.previous_response),
+            unread: (self.api.has_prompt() && prompts.count() == 0).then_some(Unread::Prompt),
             prompts,
         })
     }
 
     /// The model that was named so far, and where.
-    pub(in crate::request) fn named_model(&self) -> Option<(Option<BodySpan>, BodySpan)> {
+    pub(crate) fn named_model(&self) -> Option<(Option<BodySpan>, BodySpan)> {
         Some((self.model, self.model_value?))
     }
 
@@ -104,30 +98,16 @@ impl Gatherer {
         for span in [self.preface, self.input].into_iter().flatten() {
             self.push_json(span, chunks, &mut front);
         }
+        let blocks = &mut self.system.pieces.kept;
         if self.system.has_blocks {
-            self.system
-                .pieces
-                .kept
-                .retain(|block| !starts_with(block.span, BILLING_HEADER, chunks));
+            blocks.retain(|block| !starts_with(block.span, BILLING_HEADER, chunks));
         }
-        if !self.system.pieces.kept.is_empty() {
+        if !blocks.is_empty() {
             front.push(TextPiece::fixed(FixedText::System));
-            front.extend(self.system.pieces.kept.iter().copied());
+            front.extend(blocks.iter().copied());
         }
         if !front.is_empty() {
             self.pieces.kept.splice(0..0, front);
-            self.pieces.kept.truncate(PIECES_MAX);
-        }
-    }
-
-    /// Puts the first image beside the text in front of it, and the others behind: where they belong is not known, and a
-    /// conversation that gains an image goes on as it began.
-    fn put_media(&mut self) {
-        let mut media = std::mem::take(&mut self.media.kept).into_iter();
-        if let Some(first) = media.next() {
-            self.pieces.kept.insert(0, first);
-            self.pieces.kept.extend(media);
-            self.pieces.kept.truncate(PIECES_MAX);
         }
     }
 
@@ -161,21 +141,9 @@ fn starts_with(span: BodySpan, start: &[u8], chunks: &[Bytes]) -> bool {
 
 /// Whether a long string is a data URL, or base64.
 fn is_encoded(text: BodySpan, chunks: &[Bytes]) -> bool {
-    let span = BodySpan { start: text.start, end: text.end.min(text.start + ENCODED_BYTES) };
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_:;,.".contains(byte);
-    let read = ChunkReader::new(chunks).read(span, |raw| {
+    let read = ChunkReader::new(chunks).read(text.first(ENCODED_BYTES), |raw| {
         if raw.iter().all(is_plain) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     read.is_continue()
-}
-
-/// The text of a number, cut to [`LITERAL_BYTES_MAX`].
-fn literal(chunks: &[Bytes], BodySpan { start, end }: BodySpan) -> String {
-    let mut literal = String::new();
-    let span = BodySpan { start, end: end.min(start + LITERAL_BYTES_MAX) };
-    let _ = ChunkReader::new(chunks).read(span, |raw| {
-        literal.push_str(&String::from_utf8_lossy(raw));
-        ControlFlow::Continue(())
-    });
-    literal
 }

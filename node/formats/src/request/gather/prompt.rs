@@ -65,11 +65,8 @@ impl Gatherer {
             has_embeds: self.prompt.has_embeds,
             ..PromptList::default()
         };
+        self.pieces.push_string(token);
         match token.kind {
-            TokenKind::String { escaped } if !token.span.is_empty() => {
-                self.pieces.push(TextPiece::text(token.span, escaped));
-                Interest::None
-            }
             TokenKind::String { .. } | TokenKind::Null => Interest::None,
             TokenKind::ArrayStart => Interest::Enter(JsonContainer::Prompt),
             TokenKind::ObjectStart if self.api == Api::Completions => {
@@ -173,18 +170,11 @@ impl Gatherer {
                     _ => {}
                 }
             }
-            (Name::Instructions, kind) => {
+            (Name::Instructions, _) => {
                 self.system.pieces.clear();
-                if let TokenKind::String { escaped } = kind
-                    && !token.span.is_empty()
-                {
-                    self.system.pieces.push(TextPiece::text(token.span, escaped));
-                }
+                self.system.pieces.push_string(token);
             }
-            (Name::PreviousResponse, kind) => {
-                let is_text = matches!(kind, TokenKind::String { .. });
-                self.prompt.previous_response = is_text.then_some(token.span);
-            }
+            (Name::PreviousResponse, _) => self.prompt.previous_response = token.string(),
             // A prompt that the server has stored.
             (Name::Prompt, kind) => self.prompt.is_given |= kind == TokenKind::ObjectStart,
             (Name::Reasoning, TokenKind::ObjectStart) => {
@@ -206,8 +196,7 @@ impl Gatherer {
     /// The text that an image is made from. No engine has a cache for it.
     pub(super) fn images_member(&mut self, name: Name, token: Token) -> Interest {
         if name == Name::Prompt {
-            let is_text = matches!(token.kind, TokenKind::String { .. });
-            self.prompt.is_given = is_text && !token.span.is_empty();
+            self.prompt.is_given = TextPiece::of_string(token).is_some();
         }
         Interest::None
     }
