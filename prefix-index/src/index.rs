@@ -285,7 +285,7 @@ impl Index {
     /// Frees memory of an index that shrank, in a bounded number of steps for each command.
     fn pack(&mut self) {
         let mut work = 0;
-        while work < PACK_WORK {
+        while work < PACK_WORK_MAX {
             work += match self.store.pack_step() {
                 PackStep::Nothing => return,
                 PackStep::Did(work) => work,
@@ -317,8 +317,7 @@ impl Leaves for SlotLeaves<'_> {
         if let Some((_, name)) = self.known.filter(|(known, _)| *known == run) {
             return name;
         }
-        let index = self.store.find_holder(run, self.slot).expect("a leaf has a holder");
-        self.store.name(run, self.store.holder(run, index).0.len)
+        self.store.leaf(run, self.slot)
     }
 
     fn moved(&mut self, run: RunId, at: u32) {
@@ -329,4 +328,4 @@ impl Leaves for SlotLeaves<'_> {
 
 /// The packing work of one command: visiting an item counts one, moving it counts more. Tests use
 /// smaller steps, so that more commands run between them.
-const PACK_WORK: usize = if cfg!(any(loom, feature = "tiny-chunks")) { 1 } else { 512 };
+const PACK_WORK_MAX: usize = if cfg!(any(loom, feature = "tiny-chunks")) { 1 } else { 512 };

@@ -71,8 +71,9 @@ impl Overlay {
         self.index.expire(stamp)
     }
 
-    /// Takes back that an endpoint holds the last `blocks` blocks of the chain that ends with `last`. Those stay with which
-    /// another chain ended or goes on. Returns the number of memberships removed. Stamps of sightings must be above 0.
+    /// Removes the last `blocks` blocks of the chain that ends with `last` from an endpoint, and returns
+    /// the number of memberships removed. Blocks that another chain ends at or passes through stay.
+    /// Stamps of sightings must be above 0.
     pub fn withdraw(&mut self, endpoint: &Endpoint, last: BlockHash, blocks: u32) -> u64 {
         self.index.withdraw(endpoint, last, blocks)
     }
@@ -81,11 +82,11 @@ impl Overlay {
     /// how much was added, and the outcome in the index; `None` if there was nothing to add.
     pub fn sighted(
         &mut self,
-        endpoint: (Endpoint, EndpointSlot),
+        (endpoint, slot): (Endpoint, EndpointSlot),
         (chain, added): (&[BlockHash], usize),
         stamp: Stamp,
     ) -> (Sighted, Option<Outcome>) {
-        let (part, command) = self.next_command(endpoint, (chain, added), stamp);
+        let (part, command) = self.next_command(endpoint, slot, chain, added, stamp);
         let Some(command) = command else { return (Sighted::Whole, None) };
         let outcome = self.index.apply(&command);
         // The next attempt looks the chain up again.
@@ -104,8 +105,10 @@ impl Overlay {
     /// blocks of `chain` are in the index after it.
     fn next_command(
         &mut self,
-        (endpoint, slot): (Endpoint, EndpointSlot),
-        (chain, added): (&[BlockHash], usize),
+        endpoint: Endpoint,
+        slot: EndpointSlot,
+        chain: &[BlockHash],
+        added: usize,
         stamp: Stamp,
     ) -> (usize, Option<Command>) {
         self.depths.resize(self.reader.slots(), 0);
@@ -214,12 +217,13 @@ mod tests {
             (b, vec![40, 41], None, vec![40, 41]),
         ];
         for (endpoint, chain, base, hashes) in rows {
-            let command = overlay.next_command(endpoint, (&blocks(chain), 0), Stamp(1)).1;
+            let command =
+                overlay.next_command(endpoint.0, endpoint.1, &blocks(chain), 0, Stamp(1)).1;
             let Some(Command::Held(held)) = command else { panic!("not a Held command") };
             assert_eq!((held.base.map(BlockHash::get), held.hashes), (base, blocks(hashes)));
         }
         for known in [1, 4] {
-            let command = overlay.next_command(a, (&blocks(1..=known), 0), Stamp(1)).1;
+            let command = overlay.next_command(a.0, a.1, &blocks(1..=known), 0, Stamp(1)).1;
             let Some(Command::Touched(touched)) = command else { panic!("not a Touched command") };
             assert_eq!(touched.block.get(), known);
         }

@@ -197,6 +197,16 @@ impl Credentials {
     pub fn trust(&self) -> Trust {
         self.current.load().trust.clone()
     }
+
+    /// Uses the files without checks, for tests of how other replicas refuse them.
+    #[doc(hidden)]
+    pub fn unchecked(files: CredentialFiles) -> Result<Self, CredentialsError> {
+        let read = read(&files)?;
+        let current = Current::unchecked(&files, &read)?;
+        let name = "unchecked".to_owned();
+        let (current, read) = (ArcSwap::from_pointee(current), Mutex::new(read));
+        Ok(Self { files, name, current, read, version: watch::Sender::new(0) })
+    }
 }
 
 impl Current {
@@ -327,16 +337,4 @@ fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, CredentialsError> {
         added.map_err(|source| CredentialsError::Authority { path: path.to_owned(), source })?;
     }
     Ok(store)
-}
-
-impl Credentials {
-    /// Uses the files without checks, for tests of how other replicas refuse them.
-    #[doc(hidden)]
-    pub fn unchecked(files: CredentialFiles) -> Result<Self, CredentialsError> {
-        let read = read(&files)?;
-        let current = Current::unchecked(&files, &read)?;
-        let name = "unchecked".to_owned();
-        let (current, read) = (ArcSwap::from_pointee(current), Mutex::new(read));
-        Ok(Self { files, name, current, read, version: watch::Sender::new(0) })
-    }
 }

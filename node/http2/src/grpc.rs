@@ -148,7 +148,17 @@ pub(crate) fn ending(headers_sent: bool, status: Status, text: &str) -> Vec<u8> 
     if !headers_sent {
         block.extend_from_slice(RESPONSE_HEADERS);
     }
-    push_trailers(&mut block, status, text);
+    if status == Status::Ok && text.is_empty() {
+        block.extend_from_slice(b"\x00\x0bgrpc-status\x010");
+        return block;
+    }
+    push_literal(&mut block, b"grpc-status", (status as u8).to_string().as_bytes());
+    if !text.is_empty() {
+        push_literal(&mut block, b"grpc-message", percent_encoded(text).as_bytes());
+    }
+    if status == Status::Unimplemented {
+        push_literal(&mut block, b"grpc-accept-encoding", b"identity");
+    }
     block
 }
 
@@ -157,21 +167,6 @@ pub(crate) fn plain_http(code: u16) -> Vec<u8> {
     let mut block = Vec::with_capacity(16);
     push_literal(&mut block, b":status", code.to_string().as_bytes());
     block
-}
-
-/// Appends the header block of trailers to `block`.
-fn push_trailers(block: &mut Vec<u8>, status: Status, text: &str) {
-    if status == Status::Ok && text.is_empty() {
-        block.extend_from_slice(b"\x00\x0bgrpc-status\x010");
-        return;
-    }
-    push_literal(block, b"grpc-status", (status as u8).to_string().as_bytes());
-    if !text.is_empty() {
-        push_literal(block, b"grpc-message", percent_encoded(text).as_bytes());
-    }
-    if status == Status::Unimplemented {
-        push_literal(block, b"grpc-accept-encoding", b"identity");
-    }
 }
 
 /// A literal field that is not indexed; the name is shorter than 127 bytes.

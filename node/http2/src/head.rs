@@ -43,14 +43,15 @@ impl RequestHead {
 }
 
 /// Which header block of a stream is read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Section {
+    #[default]
     Request,
     Trailers,
 }
 
 /// Collects the fields of a header block and records the first fault.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Collector {
     section: Section,
     bytes_max: u32,
@@ -69,21 +70,7 @@ pub(crate) struct Collector {
 
 impl Collector {
     pub(crate) fn new(section: Section, bytes_max: u32) -> Self {
-        Self {
-            section,
-            bytes_max,
-            bytes: 0,
-            fault: None,
-            method: None,
-            scheme: None,
-            path: None,
-            authority: None,
-            content_type: None,
-            content_length: None,
-            timeout: None,
-            plain_seen: false,
-            metadata: Vec::new(),
-        }
+        Self { section, bytes_max, ..Self::default() }
     }
 
     /// Takes the next field. After a fault the rest is ignored; decoding continues only to keep the

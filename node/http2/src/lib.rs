@@ -14,21 +14,13 @@
 
 mod connection;
 
-pub use connection::{Cause, Connection, Event};
-
 mod streams;
 
 mod stream_id;
 
-pub use stream_id::StreamId;
-
 mod head;
 
-pub use head::RequestHead;
-
 mod grpc;
-
-pub use error::{ConnectionError, ErrorCode, SendError, Status, StreamFault};
 
 mod outbound;
 
@@ -36,14 +28,17 @@ mod rope;
 
 mod hpack;
 
-pub use hpack::{Field, HpackError};
-
 mod frame;
 
 mod limits;
 
-pub use limits::Limits;
-
 mod error;
 
 pub mod budget;
+
+pub use connection::{Cause, Connection, Event};
+pub use error::{ConnectionError, ErrorCode, SendError, Status, StreamFault};
+pub use head::RequestHead;
+pub use hpack::{Field, HpackError};
+pub use limits::Limits;
+pub use stream_id::StreamId;

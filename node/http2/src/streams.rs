@@ -8,9 +8,10 @@ use slab::Slab;
 use super::{grpc::Deframer, rope::Rope, stream_id::StreamId};
 
 /// Which side still uses a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum StreamPhase {
     /// The handler may send.
+    #[default]
     Open,
     /// The handler has finished; waiting data is still to be sent.
     Finishing,
@@ -18,7 +19,7 @@ pub(crate) enum StreamPhase {
     Ended,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct StreamState {
     pub(crate) number: u32,
     pub(crate) phase: StreamPhase,
@@ -48,20 +49,8 @@ pub(crate) struct Pending {
 }
 
 impl StreamState {
-    pub(crate) fn new(number: u32, request_ended: bool, content_length: Option<u64>) -> Self {
-        Self {
-            number,
-            phase: StreamPhase::Open,
-            request_ended,
-            headers_sent: false,
-            ready: false,
-            send_credit: 0,
-            receive_credit: 0,
-            unreturned_bytes: 0,
-            content_left: content_length,
-            deframer: Deframer::default(),
-            pending: None,
-        }
+    pub(crate) fn new(number: u32, request_ended: bool, content_left: Option<u64>) -> Self {
+        Self { number, request_ended, content_left, ..Self::default() }
     }
 
     pub(crate) fn pending_bytes(&self) -> usize {
@@ -117,8 +106,8 @@ impl StreamTable {
     }
 
     /// Every stream in the order of slots, which is deterministic.
-    pub(crate) fn handles(&self) -> impl Iterator<Item = (StreamId, &StreamState)> {
-        self.slots.iter().map(|(slot, stream)| {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (StreamId, &mut StreamState)> {
+        self.slots.iter_mut().map(|(slot, stream)| {
             let slot = u32::try_from(slot).expect("fewer streams than numbers");
             (StreamId::new(stream.number, slot), stream)
         })

@@ -7,7 +7,7 @@
 #[inline]
 pub(crate) fn prf(key: [u64; 2], first: u64, second: u64) -> u64 {
     let [k0, k1] = key;
-    let mut state = State {
+    let mut state = SipState {
         v0: k0 ^ 0x736f_6d65_7073_6575,
         v1: k1 ^ 0x646f_7261_6e64_6f6d,
         v2: k0 ^ 0x6c79_6765_6e65_7261,
@@ -24,14 +24,14 @@ pub(crate) fn prf(key: [u64; 2], first: u64, second: u64) -> u64 {
     state.v0 ^ state.v1 ^ state.v2 ^ state.v3
 }
 
-struct State {
+struct SipState {
     v0: u64,
     v1: u64,
     v2: u64,
     v3: u64,
 }
 
-impl State {
+impl SipState {
     #[inline]
     fn absorb(&mut self, word: u64) {
         self.v3 ^= word;

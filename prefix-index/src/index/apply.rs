@@ -154,20 +154,18 @@ impl Index {
             return Err(Refusal::NotHeld);
         }
         let (run, offset) = self.ancestor(end, depth_blocks);
-        let index = self.store.find_holder(run, slot).expect("the block is held");
-        match self.store.holder(run, index) {
-            (holder, HolderLink::Leaf(at)) if holder.len == offset => {
-                let name = self.store.name(run, offset);
-                let (state, mut leaves) = self.slot_and_leaves(slot);
-                let old = state.heap.get(at).map_or(touched.stamp, |(stamp, _)| stamp);
-                let stamp = old.max(touched.stamp);
-                state.swap_mark(Some((name, old)), Some((name, stamp)));
-                state.heap.change(at, stamp, run, &mut leaves);
-            }
-            _ => {
-                let name = self.store.name(run, offset);
-                self.slot_and_leaves(slot).0.pend(name, touched.stamp);
-            }
+        let name = self.store.name(run, offset);
+        let (_, holder, link) = self.store.held(run, slot);
+        let (state, mut leaves) = self.slot_and_leaves(slot);
+        if let HolderLink::Leaf(at) = link
+            && holder.len == offset
+        {
+            let old = state.heap.get(at).map_or(touched.stamp, |(stamp, _)| stamp);
+            let stamp = old.max(touched.stamp);
+            state.swap_mark(Some((name, old)), Some((name, stamp)));
+            state.heap.change(at, stamp, run, &mut leaves);
+        } else {
+            state.pend(name, touched.stamp);
         }
         self.supersede(HolderShare { run, slot, len: offset }, touched.stamp);
         Ok(Outcome::Touched { depth_blocks })

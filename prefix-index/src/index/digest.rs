@@ -27,7 +27,8 @@ impl Index {
     /// The same, computed from every mark, for audits.
     pub fn audit_digest(&self) -> Digest {
         self.digest_with(|slot, state| {
-            let leaves = state.heap.leaves().map(|(stamp, run)| mark(self.leaf(slot, run), stamp));
+            let leaves =
+                state.heap.leaves().map(|(stamp, run)| mark(self.store.leaf(run, slot), stamp));
             let pending = state.pending.iter().map(|(&block, &stamp)| mark(block, stamp));
             leaves.chain(pending).fold(0, u64::wrapping_add)
         })
@@ -56,12 +57,6 @@ impl Index {
             digest = extend(digest, &[origin.replica, origin.start, sequence.0]);
         }
         Digest(digest)
-    }
-
-    /// The name of the leaf that ends a slot's share of a run.
-    pub(super) fn leaf(&self, slot: u32, run: super::RunId) -> BlockHash {
-        let index = self.store.find_holder(run, slot).expect("a leaf has a holder");
-        self.store.name(run, self.store.holder(run, index).0.len)
     }
 }
 

@@ -130,8 +130,7 @@ impl Index {
     /// most `most` blocks. Returns how many.
     pub(super) fn evict(&mut self, slot: u32, most: u64, pin: &mut Option<Pin>) -> u64 {
         let Some((stamp, run)) = self.slot_state(slot).heap.first() else { return 0 };
-        let index = self.store.find_holder(run, slot).expect("a leaf has a holder");
-        let (holder, _) = self.store.holder(run, index);
+        let (index, holder, _) = self.store.held(run, slot);
         let stop = self.stop_above(slot, run, pin.as_ref());
         let most = u32::try_from(most).unwrap_or(u32::MAX);
         let share = HolderShare { run, slot, len: holder.len };
@@ -155,7 +154,7 @@ impl Index {
                 self.trim(run);
             }
             let pinned = pin.as_mut().filter(|_| 0 < stop && len == stop);
-            self.place_leaf((HolderShare { len, ..share }, name), stamp, pinned);
+            self.place_leaf(HolderShare { len, ..share }, name, stamp, pinned);
         } else {
             let parent = self.store.shape(run).parent;
             self.store.remove_holder(run, index);
@@ -205,7 +204,8 @@ impl Index {
     /// Makes the end of a share, the block `name`, a leaf, which replaces the first of the heap.
     fn place_leaf(
         &mut self,
-        (share, name): (HolderShare, BlockHash),
+        share: HolderShare,
+        name: BlockHash,
         stamp: Stamp,
         pinned: Option<&mut Pin>,
     ) {
@@ -237,7 +237,7 @@ impl Index {
                     let pinned = pin.as_mut().filter(|_| stop == holder.len);
                     let share = HolderShare { run: parent, slot, len: holder.len };
                     let name = self.store.name(parent, holder.len);
-                    self.place_leaf((share, name), stamp, pinned);
+                    self.place_leaf(share, name, stamp, pinned);
                     return;
                 }
                 (_, HolderLink::Inner(children)) => {
@@ -324,8 +324,7 @@ impl Index {
     /// Removes a slot whose endpoint left from a run, after all its later runs. Returns the number
     /// of blocks.
     fn reclaim_run(&mut self, slot: u32, run: RunId) -> u64 {
-        let index = self.store.find_holder(run, slot).expect("a leaf has a holder");
-        let (holder, _) = self.store.holder(run, index);
+        let (index, holder, _) = self.store.held(run, slot);
         let shape = self.store.shape(run);
         self.store.remove_holder(run, index);
         if shape.parent != 0 {
@@ -368,9 +367,9 @@ impl Index {
         holders.any(|holder| offset <= holder.len && !shared.is_gone(holder.slot))
     }
 
-    /// Removes the last `blocks` blocks of the chain that ends with `last` from what an endpoint holds. Those stay with
-    /// which another chain ended or goes on. Returns how many were removed. Only for an index that is not replicated, since
-    /// this is not a command.
+    /// Removes the last `blocks` blocks of the chain that ends with `last` from an endpoint, and returns
+    /// how many were removed. Blocks that another chain ends at or passes through stay. Only for an
+    /// index that is not replicated, since this is not a command.
     pub(crate) fn withdraw(&mut self, endpoint: &Endpoint, last: BlockHash, blocks: u32) -> u64 {
         let Ok(slot) = self.live_slot(endpoint) else { return 0 };
         let Some(end) = self.find_live(last) else { return 0 };
@@ -381,15 +380,15 @@ impl Index {
         if holder.len != offset || first == Some(FIRST) {
             return 0;
         }
-        // Evicted next, it takes the blocks before it along.
-        let stamp = self.stamp_leaf(slot, (at, run), FIRST);
+        // With the oldest stamp it is evicted next, and so are the blocks before it.
+        let stamp = self.stamp_leaf(slot, at, run, FIRST);
         let mut left = u64::from(blocks);
         while 0 < left && self.slot_state(slot).heap.first().is_some_and(|(next, _)| next == FIRST)
         {
             left -= self.evict(slot, left, &mut None);
         }
         if let Some((FIRST, run)) = self.slot_state(slot).heap.first() {
-            self.stamp_leaf(slot, (0, run), stamp);
+            self.stamp_leaf(slot, 0, run, stamp);
         }
         self.applied = self.applied.wrapping_add(1);
         self.settle();
@@ -397,11 +396,10 @@ impl Index {
     }
 
     /// Gives the leaf at this place of a slot's heap another stamp, and returns the one that it had.
-    fn stamp_leaf(&mut self, slot: u32, (at, run): (u32, RunId), stamp: Stamp) -> Stamp {
+    fn stamp_leaf(&mut self, slot: u32, at: u32, run: RunId, stamp: Stamp) -> Stamp {
         let (state, leaves) = self.slot_and_leaves(slot);
         let before = state.heap.get(at).map_or(stamp, |(before, _)| before);
-        let index = leaves.store.find_holder(run, slot).expect("a leaf has a holder");
-        let name = leaves.store.name(run, leaves.store.holder(run, index).0.len);
+        let name = leaves.store.leaf(run, slot);
         state.swap_mark(Some((name, before)), Some((name, stamp)));
         state.heap.change(at, stamp, run, &mut SlotLeaves { known: Some((run, name)), ..leaves });
         before

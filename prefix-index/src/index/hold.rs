@@ -236,9 +236,8 @@ impl Index {
         let (run, offset) = self.ancestor(end, depth);
         let position = self.store.position_at(run, offset);
         let name = self.store.hash_at(position);
-        let index = self.store.find_holder(run, slot).expect("the block is held");
         let mut stamp = None;
-        if let (holder, HolderLink::Leaf(at)) = self.store.holder(run, index)
+        if let (index, holder, HolderLink::Leaf(at)) = self.store.held(run, slot)
             && holder.len == offset
         {
             let (state, mut leaves) = self.slot_and_leaves(slot);
@@ -288,8 +287,8 @@ impl Index {
     fn enter_run(&mut self, slot: u32, run: RunId, len: u32) {
         let parent = self.store.shape(run).parent;
         if parent != 0 {
-            let index = self.store.find_holder(parent, slot).expect("holdings have no holes");
-            let children = match self.store.holder(parent, index).1 {
+            let (index, _, link) = self.store.held(parent, slot);
+            let children = match link {
                 HolderLink::Inner(children) => children,
                 HolderLink::Pinned | HolderLink::Leaf(_) => 0,
             };
@@ -354,8 +353,7 @@ impl Index {
     fn mark_end(&mut self, end: HolderShare, stamp: Stamp, own: Option<Stamp>) {
         let HolderShare { run, slot, len } = end;
         let name = self.store.name(run, len);
-        let index = self.store.find_holder(run, slot).expect("the chain is held");
-        let (holder, place) = self.store.holder(run, index);
+        let (_, holder, place) = self.store.held(run, slot);
         let (state, leaves) = self.slot_and_leaves(slot);
         if place == HolderLink::Pinned && holder.len == len {
             let mut leaves = SlotLeaves { known: Some((run, name)), ..leaves };

@@ -7,7 +7,7 @@
 //! # What a reader sees while a command is applied
 //!
 //! Readers use no locks and never wait: a run's `sequence` and the table's `moves` show whether
-//! something changed during the query, and then the reader starts over, at most [`ATTEMPTS`] times;
+//! something changed during the query, and then the reader starts over, at most [`ATTEMPTS_MAX`] times;
 //! after that the chain counts as unknown. Otherwise each depth is one that the endpoint had at
 //! some moment of the query: before the command, after it, or after a part of it (some of the
 //! blocks it adds, counted from the first; some of those it evicts, counted from the last). A depth
@@ -29,9 +29,9 @@ use crate::{
 /// The attempts of a query before the chain counts as unknown. Each retry requires a change within
 /// the microsecond that a query takes.
 #[cfg(not(loom))]
-const ATTEMPTS: usize = 32;
+const ATTEMPTS_MAX: usize = 32;
 #[cfg(loom)]
-const ATTEMPTS: usize = 2;
+const ATTEMPTS_MAX: usize = 2;
 
 /// Probes of one round: as many loads as a core runs in parallel.
 #[cfg(not(loom))]
@@ -116,12 +116,12 @@ impl IndexReader {
     /// This takes long, since the system allocates memory page by page, when it is first written.
     pub fn snapshot_room(&self) -> SnapshotRoom {
         let view = self.shared.view.load();
-        SnapshotRoom::for_items([view.cells.items(), view.runs.items(), view.lists.items()])
+        SnapshotRoom::for_items(view.cells.items(), view.runs.items(), view.lists.items())
     }
 
     /// Repeats a query if a slot got another endpoint meanwhile.
     fn settled<T>(&self, mut query: impl FnMut(&ArenaView) -> T) -> Option<T> {
-        (0..ATTEMPTS).find_map(|_| {
+        (0..ATTEMPTS_MAX).find_map(|_| {
             let slot_lives = self.shared.slot_lives.load(Ordering::Acquire);
             let answer = query(&self.shared.view.load());
             fence(Ordering::Acquire);
@@ -136,7 +136,7 @@ impl IndexReader {
         mut query: impl FnMut(Search<'_>) -> Result<T, ConcurrentChange>,
     ) -> Option<T> {
         let chain = chain.get(..CHAIN_BLOCKS_MAX).unwrap_or(chain);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..ATTEMPTS_MAX {
             let slot_lives = self.shared.slot_lives.load(Ordering::Acquire);
             // Loaded before the view: the writer publishes a view before it counts the move.
             let moves = self.shared.moves.load(Ordering::Acquire);

@@ -39,8 +39,8 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// The longest chunk: the longest record has a chain of blocks and a leaf of each endpoint.
 const CHUNK_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The kind of a record, in its first byte.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The kind of a record, in its first byte. Records come in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RecordKind {
     Head = 1,
     Endpoint = 2,

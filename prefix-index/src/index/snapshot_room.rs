@@ -28,8 +28,8 @@ pub(super) struct FrozenRun {
 }
 
 impl SnapshotRoom {
-    /// Room for so many cells, runs and words of lists, and some more.
-    pub(super) fn for_items([cells, runs, lists]: [usize; 3]) -> Self {
+    /// Room for this many cells, runs and words of lists, and some more.
+    pub(super) fn for_items(cells: usize, runs: usize, lists: usize) -> Self {
         // Not zeros, since the system maps zeroed memory lazily.
         let cell = FrozenCell { run: 1, prev: 1, blocks: [1; CELL_BLOCKS] };
         let run = FrozenRun { parent: 1, len: 1, count: 1, holders: 1, tail: 1 };

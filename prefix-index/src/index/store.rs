@@ -60,6 +60,12 @@ impl Run {
         self.depth_children.load(Ordering::Relaxed) >> DEPTH_BITS
     }
 
+    /// Adds a child run to `children_xor`, or removes it. `old ^ new` replaces one by another.
+    fn toggle_children(&self, runs: RunId) {
+        let xor = self.children_xor.load(Ordering::Relaxed) ^ runs;
+        self.children_xor.store(xor, Ordering::Relaxed);
+    }
+
     fn set_depth_children(&self, depth: u32, children: u32) {
         self.depth_children.store(children << DEPTH_BITS | depth, Ordering::Relaxed);
     }
@@ -240,16 +246,14 @@ impl Store {
 
     fn add_child(&self, parent: RunId, child: RunId) {
         let parent = self.run(parent);
-        let xor = parent.children_xor.load(Ordering::Relaxed) ^ child;
-        parent.children_xor.store(xor, Ordering::Relaxed);
+        parent.toggle_children(child);
         let children = (parent.children() + 1).min(CHILDREN_MAX);
         parent.set_depth_children(parent.depth(), children);
     }
 
     fn remove_child(&self, parent: RunId, child: RunId) {
         let parent = self.run(parent);
-        let xor = parent.children_xor.load(Ordering::Relaxed) ^ child;
-        parent.children_xor.store(xor, Ordering::Relaxed);
+        parent.toggle_children(child);
         // A saturated count stays saturated.
         if parent.children() < CHILDREN_MAX {
             parent.set_depth_children(parent.depth(), parent.children() - 1);

@@ -115,7 +115,15 @@ impl ArenaView {
     /// The position of the block with this name.
     #[inline]
     pub(super) fn find(&self, hash: BlockHash) -> Option<BlockPosition> {
-        self.find_at(hash, HashHome::of(hash))
+        let home = HashHome::of(hash);
+        let entry = self.directory.get(home.directory_index(self.directory.len()))?;
+        let entry = entry.load(Ordering::Acquire);
+        let segment = entry & !OVERFLOWED;
+        let found = self.find_in(segment, hash, home);
+        if found.is_none() && entry & OVERFLOWED != 0 {
+            return self.find_in_overflow(segment, hash, home);
+        }
+        found
     }
 
     /// The positions of the blocks with these names.
@@ -178,18 +186,6 @@ impl ArenaView {
     }
 
     #[inline]
-    pub(super) fn find_at(&self, hash: BlockHash, home: HashHome) -> Option<BlockPosition> {
-        let entry = self.directory.get(home.directory_index(self.directory.len()))?;
-        let entry = entry.load(Ordering::Acquire);
-        let segment = entry & !OVERFLOWED;
-        let found = self.find_in(segment, hash, home);
-        if found.is_none() && entry & OVERFLOWED != 0 {
-            return self.find_in_overflow(segment, hash, home);
-        }
-        found
-    }
-
-    #[inline]
     fn find_in(&self, segment: u32, hash: BlockHash, home: HashHome) -> Option<BlockPosition> {
         let segment = self.segments.get(segment)?;
         for step in 0..SEGMENT_LINES {
@@ -227,7 +223,6 @@ impl ArenaView {
     /// True while the block at `position` has this name.
     #[inline]
     pub(super) fn holds(&self, position: BlockPosition, hash: BlockHash) -> bool {
-        let block = self.cells.get(position.cell()).and_then(|cell| cell.blocks.get(position.at()));
-        block.is_some_and(|block| block.load(Ordering::Acquire) == hash.get())
+        self.name_at(position) == hash.get()
     }
 }

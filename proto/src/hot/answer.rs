@@ -52,7 +52,7 @@ pub fn headers<'h>(
         Direction::Request => 1,
         Direction::Response => 2,
     };
-    common_response(number, set, changes, BodyChange::Unchanged, out);
+    common_response(number, set, changes, None, out);
 }
 
 /// Passes on a body chunk, or a whole body, unchanged: STREAMED and BUFFERED modes.
@@ -62,7 +62,7 @@ pub fn body_unchanged<'h>(
     changes: &AnswerMutations<'_>,
     out: &mut Vec<u8>,
 ) {
-    common_response(body_number(direction), set, changes, BodyChange::Unchanged, out);
+    common_response(body_number(direction), set, changes, None, out);
 }
 
 /// Replaces a body chunk, or a whole body: STREAMED and BUFFERED modes. The `body_bytes` of the new
@@ -74,7 +74,7 @@ pub fn body_replaced<'h>(
     body_bytes: usize,
     out: &mut Vec<u8>,
 ) {
-    common_response(body_number(direction), set, changes, BodyChange::Replaced(body_bytes), out);
+    common_response(body_number(direction), set, changes, Some(body_bytes), out);
 }
 
 /// Sends a chunk of the body that the picker owns: `FULL_DUPLEX_STREAMED` mode. The
@@ -162,13 +162,6 @@ const DYNAMIC_METADATA: u8 = 8;
 const BODY: u8 = 1;
 const STREAMED_RESPONSE: u8 = 3;
 
-#[derive(Clone, Copy)]
-enum BodyChange {
-    Unchanged,
-    /// By this many bytes.
-    Replaced(usize),
-}
-
 fn body_number(direction: Direction) -> u8 {
     match direction {
         Direction::Request => 3,
@@ -176,27 +169,25 @@ fn body_number(direction: Direction) -> u8 {
     }
 }
 
+/// `replaced_bytes` is the length of the new body, if there is one.
 fn common_response<'h>(
     number: u8,
     set: impl IntoIterator<Item = SetHeader<'h>>,
     changes: &AnswerMutations<'_>,
-    body: BodyChange,
+    replaced_bytes: Option<usize>,
     out: &mut Vec<u8>,
 ) {
     if let Some(picked) = changes.picked {
         dynamic_metadata(picked, out);
     }
-    let follows = match body {
-        BodyChange::Unchanged => 0,
-        BodyChange::Replaced(bytes) => bytes,
-    };
+    let follows = replaced_bytes.unwrap_or(0);
     nested(number, follows, out, |out| {
         nested(COMMON_RESPONSE, follows, out, |out| {
             header_mutation(HEADER_MUTATION, set, changes.remove_headers, out);
             if changes.clear_route_cache {
                 boolean(CLEAR_ROUTE_CACHE, out);
             }
-            if let BodyChange::Replaced(bytes) = body {
+            if let Some(bytes) = replaced_bytes {
                 delimited(BODY_MUTATION, field_bytes(bytes), out);
                 delimited(BODY, bytes, out);
             }

@@ -16,13 +16,13 @@ pub struct HeaderList {
 }
 
 /// The position of a header in the buffer. Buffers are shorter than 4 GiB.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(super) struct Header {
     name: ByteSpan,
     value: ByteSpan,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct ByteSpan {
     start: u32,
     length: u32,
@@ -78,12 +78,8 @@ impl HeaderList {
 }
 
 impl Header {
-    pub(super) fn set_name(&mut self, range: &Range<usize>) {
-        self.name = ByteSpan::from(range);
-    }
-
-    pub(super) fn set_value(&mut self, range: &Range<usize>) {
-        self.value = ByteSpan::from(range);
+    pub(super) fn new(name: &Range<usize>, value: &Range<usize>) -> Self {
+        Self { name: name.into(), value: value.into() }
     }
 }
 

@@ -210,25 +210,15 @@ impl PartialQuestion {
 
     fn finish(self, message: Bytes) -> Option<EnvoyQuestion> {
         let Self { number, headers, body, end_of_stream } = self;
-        let list = |message, headers| HeaderList::new(message, headers);
+        let list = |message| HeaderList::new(message, headers);
+        let part = |message: Bytes| RequestBody { body: message.slice(body), end_of_stream };
         Some(match number {
-            2 => EnvoyQuestion::RequestHeaders(Headers {
-                headers: list(message, headers),
-                end_of_stream,
-            }),
-            3 => EnvoyQuestion::ResponseHeaders(Headers {
-                headers: list(message, headers),
-                end_of_stream,
-            }),
-            4 => {
-                EnvoyQuestion::RequestBody(RequestBody { body: message.slice(body), end_of_stream })
-            }
-            5 => EnvoyQuestion::ResponseBody(RequestBody {
-                body: message.slice(body),
-                end_of_stream,
-            }),
-            6 => EnvoyQuestion::RequestTrailers(list(message, headers)),
-            7 => EnvoyQuestion::ResponseTrailers(list(message, headers)),
+            2 => EnvoyQuestion::RequestHeaders(Headers { headers: list(message), end_of_stream }),
+            3 => EnvoyQuestion::ResponseHeaders(Headers { headers: list(message), end_of_stream }),
+            4 => EnvoyQuestion::RequestBody(part(message)),
+            5 => EnvoyQuestion::ResponseBody(part(message)),
+            6 => EnvoyQuestion::RequestTrailers(list(message)),
+            7 => EnvoyQuestion::ResponseTrailers(list(message)),
             _ => return None,
         })
     }
@@ -236,18 +226,16 @@ impl PartialQuestion {
 
 /// Envoy sets `raw_value`; `value` is used if that is empty.
 fn read_header(mut header: MessageReader<'_>) -> Result<Header, DecodeError> {
-    let mut found = Header::default();
-    let (mut value, mut raw_value) = (0..0, 0..0);
+    let (mut name, mut value, mut raw_value) = (0..0, 0..0, 0..0);
     while let Some(key) = header.key()? {
         match key.number {
-            1 => found.set_name(&header.string(key)?),
+            1 => name = header.string(key)?,
             2 => value = header.string(key)?,
             3 => raw_value = header.bytes(key)?,
             _ => header.skip(key)?,
         }
     }
-    found.set_value(if raw_value.is_empty() { &value } else { &raw_value });
-    Ok(found)
+    Ok(Header::new(&name, if raw_value.is_empty() { &value } else { &raw_value }))
 }
 
 /// The positions of the parts of one embedded message. Usually there is one; several are merged by

@@ -251,8 +251,7 @@ impl Connection {
         self.out.pending.bytes()
     }
 
-    /// Whether more of what was begun must come before the messages received on `stream` are all that were sent: the rest of
-    /// a message, or of a frame that may be one's.
+    /// Whether a message on `stream` has arrived in part, or a frame that may belong to one.
     pub fn is_receiving(&self, stream: StreamId) -> bool {
         let is_partial = |found: &StreamState| !found.deframer.is_between();
         self.reading.is_within_frame() || self.streams.get(stream).is_some_and(is_partial)
@@ -415,16 +414,8 @@ impl Connection {
 
     /// Queues every stream with waiting data again, since its window may have grown.
     fn enlist_all(&mut self) {
-        let waiting: Vec<StreamId> = self
-            .streams
-            .handles()
-            .filter(|(_, found)| found.pending.is_some())
-            .map(|(stream, _)| stream)
-            .collect();
-        for stream in waiting {
-            if let Some(found) = self.streams.get_mut(stream) {
-                self.out.enlist(stream, found);
-            }
+        for (stream, found) in self.streams.iter_mut() {
+            self.out.enlist(stream, found);
         }
     }
 }

@@ -17,35 +17,29 @@ use crate::{
 const CONTINUATIONS_SPARE: u32 = 32;
 
 /// The position in the input.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct InputReader {
     place: InputState,
     /// The received part of an incomplete frame header or frame.
     partial: Vec<u8>,
+    /// How much of the preface has arrived.
+    preface_bytes: usize,
     block: Option<HeaderBlock>,
     settings_seen: bool,
 }
 
-impl Default for InputReader {
-    fn default() -> Self {
-        Self {
-            place: InputState::Preface { matched: 0 },
-            partial: Vec::new(),
-            block: None,
-            settings_seen: false,
-        }
-    }
-}
-
 /// What the next byte is part of.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 enum InputState {
-    Preface { matched: usize },
+    #[default]
+    Preface,
     Head,
     Payload(FrameHead),
     PadLength(FrameHead),
     Data(Data),
-    Skipped { left: usize },
+    Skipped {
+        left: usize,
+    },
 }
 
 /// The rest of a DATA frame.
@@ -70,11 +64,10 @@ impl Connection {
     pub(super) fn read(&mut self, mut input: Bytes) -> Result<(), ConnectionError> {
         loop {
             match self.reading.place {
-                InputState::Preface { matched } => {
-                    let Some(matched) = self.read_preface(&mut input, matched)? else {
+                InputState::Preface => {
+                    if !self.reading.preface(&mut input)? {
                         return Ok(());
-                    };
-                    debug_assert_eq!(matched, PREFACE.len());
+                    }
                     self.reading.place = InputState::Head;
                 }
                 InputState::Head => {
@@ -118,22 +111,6 @@ impl Connection {
         }
     }
 
-    fn read_preface(
-        &mut self,
-        input: &mut Bytes,
-        matched: usize,
-    ) -> Result<Option<usize>, ConnectionError> {
-        let wanted = PREFACE.get(matched..).unwrap_or_default();
-        let count = wanted.len().min(input.len());
-        if input.get(..count) != wanted.get(..count) {
-            return Err(ConnectionError::Preface);
-        }
-        input.advance(count);
-        let matched = matched + count;
-        self.reading.place = InputState::Preface { matched };
-        Ok((matched == PREFACE.len()).then_some(matched))
-    }
-
     /// Checks a frame header and returns the state that reads its payload.
     fn begin_frame(&mut self, head: FrameHead) -> Result<InputState, ConnectionError> {
         let bytes_max = self.limits.frame_bytes_max;
@@ -154,14 +131,11 @@ impl Connection {
             return Err(ConnectionError::HeaderBlockCut { frame: head.name(), stream });
         }
         match head.kind {
-            kind::DATA if head.has(flag::PADDED) => match head.length {
-                0 => Err(ConnectionError::FrameLength {
-                    frame: "padded DATA",
-                    bytes: 0,
-                    right: "at least 1 byte",
-                }),
-                _ => Ok(InputState::PadLength(head)),
-            },
+            kind::DATA if head.has(flag::PADDED) && head.length == 0 => {
+                let right = "at least 1 byte";
+                Err(ConnectionError::FrameLength { frame: "padded DATA", bytes: 0, right })
+            }
+            kind::DATA if head.has(flag::PADDED) => Ok(InputState::PadLength(head)),
             kind::DATA => self.begin_data(head, None),
             kind::HEADERS..=kind::CONTINUATION => Ok(InputState::Payload(head)),
             _ => {
@@ -179,22 +153,13 @@ impl Connection {
         let padding_bytes = usize::from(padding.unwrap_or(0));
         let rest = head.length as usize - usize::from(padding.is_some());
         let Some(data_bytes) = rest.checked_sub(padding_bytes) else {
-            return Err(ConnectionError::Padding {
-                frame: head.name(),
-                bytes: head.length,
-                padding: padding.unwrap_or(0),
-            });
+            return Err(wrong_padding(head, padding.unwrap_or(0)));
         };
-        let place = match self.admit_data(head, data_bytes)? {
-            Some(stream) => InputState::Data(Data {
-                stream,
-                left: data_bytes,
-                padding: padding_bytes,
-                end_stream: head.has(flag::END_STREAM),
-            }),
-            None => InputState::Skipped { left: rest },
+        let Some(stream) = self.admit_data(head, data_bytes)? else {
+            return Ok(InputState::Skipped { left: rest });
         };
-        Ok(place)
+        let end_stream = head.has(flag::END_STREAM);
+        Ok(InputState::Data(Data { stream, left: data_bytes, padding: padding_bytes, end_stream }))
     }
 
     /// Takes a fragment of a header block; decodes the block after the last one.
@@ -252,7 +217,7 @@ impl Connection {
         }
     }
 
-    /// Priorities are ignored, but for their form.
+    /// Checks the form of a PRIORITY frame; its content is ignored.
     fn priority(&mut self, head: FrameHead) -> Result<(), ConnectionError> {
         self.flood.idle(1);
         if head.stream == 0 {
@@ -310,12 +275,7 @@ impl Connection {
         self.flood.idle(SETTINGS_WEIGHT);
         let (entries, rest) = payload.as_chunks::<6>();
         if !rest.is_empty() {
-            let (frame, bytes) = (head.name(), head.length);
-            return Err(ConnectionError::FrameLength {
-                frame,
-                bytes,
-                right: "a multiple of 6 bytes",
-            });
+            return Err(wrong_length(head, "a multiple of 6 bytes"));
         }
         for &[i0, i1, v0, v1, v2, v3] in entries {
             self.setting(u16::from_be_bytes([i0, i1]), u32::from_be_bytes([v0, v1, v2, v3]))?;
@@ -331,28 +291,20 @@ impl Connection {
         let wrong = |name, right| Err(ConnectionError::Setting { name, value, right });
         match id {
             // No header is put into the table here, but the client waits to hear that it may cut it.
-            setting::HEADER_TABLE_SIZE => {
-                self.out.table_was_cut |= value < HEADER_TABLE_BYTES;
-                Ok(())
-            }
-            setting::ENABLE_PUSH if 1 < value => wrong("ENABLE_PUSH", "0 or 1"),
+            setting::HEADER_TABLE_SIZE => self.out.table_was_cut |= value < HEADER_TABLE_BYTES,
+            setting::ENABLE_PUSH if 1 < value => return wrong("ENABLE_PUSH", "0 or 1"),
             setting::INITIAL_WINDOW_SIZE if WINDOW_MAX < value => {
-                wrong("INITIAL_WINDOW_SIZE", "less than 2^31")
+                return wrong("INITIAL_WINDOW_SIZE", "less than 2^31");
             }
-            setting::INITIAL_WINDOW_SIZE => {
-                self.out.initial_window = i64::from(value);
-                Ok(())
-            }
+            setting::INITIAL_WINDOW_SIZE => self.out.initial_window = i64::from(value),
             setting::MAX_FRAME_SIZE if !FRAME_BYTES_MAX.contains(&value) => {
-                wrong("MAX_FRAME_SIZE", "16384 to 16777215")
+                return wrong("MAX_FRAME_SIZE", "16384 to 16777215");
             }
-            setting::MAX_FRAME_SIZE => {
-                self.out.frame_bytes_max = value as usize;
-                Ok(())
-            }
+            setting::MAX_FRAME_SIZE => self.out.frame_bytes_max = value as usize,
             // The client's header list size and push settings affect nothing that is sent.
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 
     fn ping(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), ConnectionError> {
@@ -371,11 +323,7 @@ impl Connection {
         on_connection(head)?;
         self.flood.idle(1);
         let Some((&[_, _, _, _, code @ ..], _)) = payload.split_first_chunk::<8>() else {
-            return Err(ConnectionError::FrameLength {
-                frame: head.name(),
-                bytes: head.length,
-                right: "at least 8 bytes",
-            });
+            return Err(wrong_length(head, "at least 8 bytes"));
         };
         self.events.push_back(Event::GoAway { code: ErrorCode(u32::from_be_bytes(code)) });
         Ok(())
@@ -409,6 +357,18 @@ impl InputReader {
     /// Whether a part of a frame was received.
     pub(super) fn is_within_frame(&self) -> bool {
         !matches!(self.place, InputState::Head) || !self.partial.is_empty()
+    }
+
+    /// Reads what `input` has of the preface; true once all of it has arrived.
+    fn preface(&mut self, input: &mut Bytes) -> Result<bool, ConnectionError> {
+        let wanted = PREFACE.get(self.preface_bytes..).unwrap_or_default();
+        let count = wanted.len().min(input.len());
+        if input.get(..count) != wanted.get(..count) {
+            return Err(ConnectionError::Preface);
+        }
+        input.advance(count);
+        self.preface_bytes += count;
+        Ok(count == wanted.len())
     }
 
     fn head(&mut self, input: &mut Bytes) -> Option<FrameHead> {
@@ -450,11 +410,7 @@ fn exactly<const BYTES: usize>(
     payload: &[u8],
     right: &'static str,
 ) -> Result<[u8; BYTES], ConnectionError> {
-    payload.try_into().map_err(|_| ConnectionError::FrameLength {
-        frame: head.name(),
-        bytes: head.length,
-        right,
-    })
+    payload.try_into().map_err(|_| wrong_length(head, right))
 }
 
 /// Fails unless HEADERS are on a stream number that a client may open.
@@ -464,6 +420,14 @@ fn check_request_stream(head: FrameHead) -> Result<(), ConnectionError> {
         stream if stream.is_multiple_of(2) => Err(ConnectionError::EvenStream { stream }),
         _ => Ok(()),
     }
+}
+
+fn wrong_length(head: FrameHead, right: &'static str) -> ConnectionError {
+    ConnectionError::FrameLength { frame: head.name(), bytes: head.length, right }
+}
+
+fn wrong_padding(head: FrameHead, padding: u8) -> ConnectionError {
+    ConnectionError::Padding { frame: head.name(), bytes: head.length, padding }
 }
 
 fn wrong_stream(head: FrameHead, right: &'static str) -> ConnectionError {
@@ -480,25 +444,19 @@ fn on_connection(head: FrameHead) -> Result<(), ConnectionError> {
 /// The header block fragment of a HEADERS frame.
 fn without_padding_and_priority(head: FrameHead, payload: &[u8]) -> Result<&[u8], ConnectionError> {
     let mut rest = payload;
-    let too_short =
-        |right| ConnectionError::FrameLength { frame: head.name(), bytes: head.length, right };
     let mut padding = 0;
     if head.has(flag::PADDED) {
         let Some((&length, after)) = rest.split_first() else {
-            return Err(too_short("at least 1 byte when padded"));
+            return Err(wrong_length(head, "at least 1 byte when padded"));
         };
         (padding, rest) = (length, after);
     }
     if head.has(flag::PRIORITY) {
         let Some((_, after)) = rest.split_first_chunk::<5>() else {
-            return Err(too_short("at least 5 bytes when it carries a priority"));
+            return Err(wrong_length(head, "at least 5 bytes when it carries a priority"));
         };
         rest = after;
     }
     let fragment_bytes = rest.len().checked_sub(usize::from(padding));
-    fragment_bytes.and_then(|bytes| rest.get(..bytes)).ok_or(ConnectionError::Padding {
-        frame: head.name(),
-        bytes: head.length,
-        padding,
-    })
+    fragment_bytes.and_then(|bytes| rest.get(..bytes)).ok_or(wrong_padding(head, padding))
 }

@@ -143,7 +143,7 @@ struct RunTree {
     held: Vec<u32>,
 }
 
-/// Runs that follow the same run, by first name; an index range of [`Tree::children`].
+/// Runs that follow the same run, by first name; an index range of [`RunTree::children`].
 type Siblings = std::ops::Range<usize>;
 
 impl RunTree {

@@ -132,10 +132,7 @@ impl Restore {
                 SnapshotRecordError::Fault(PayloadFault { at, what }) => {
                     RestoreError::Content { chunk, at, what }
                 }
-                SnapshotRecordError::Format(found) => RestoreError::Format { found },
-                SnapshotRecordError::Repeated(Repeated { chunk }) => {
-                    RestoreError::Repeated { chunk }
-                }
+                SnapshotRecordError::Other(error) => error,
             })?;
         }
         if let Some(build) = &mut self.build {
@@ -157,13 +154,13 @@ impl Restore {
             self.build = Some(IndexBuilder::from_head(reader)?);
             return Ok(());
         };
-        if (kind as u8) < build.last as u8 || kind == RecordKind::Head {
+        if kind < build.last || kind == RecordKind::Head {
             return Err(reader.fault("the record is out of order").into());
         }
-        if kind > build.last && RecordKind::Stretch < kind {
+        if build.last < kind && RecordKind::Stretch < kind {
             build.close(0, reader)?;
             if build.last <= RecordKind::Stretch {
-                build.enter_blocks()?;
+                build.enter_blocks().map_err(SnapshotRecordError::Other)?;
             }
         }
         build.last = kind;
@@ -179,27 +176,15 @@ impl Restore {
     }
 }
 
+/// Why a record was refused. A fault in its payload does not know the number of its chunk yet.
 enum SnapshotRecordError {
     Fault(PayloadFault),
-    Format(u16),
-    Repeated(Repeated),
+    Other(RestoreError),
 }
 
 impl From<PayloadFault> for SnapshotRecordError {
     fn from(fault: PayloadFault) -> Self {
         Self::Fault(fault)
-    }
-}
-
-impl From<Repeated> for SnapshotRecordError {
-    fn from(repeated: Repeated) -> Self {
-        Self::Repeated(repeated)
-    }
-}
-
-impl PartialOrd for RecordKind {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        (*self as u8).partial_cmp(&(*other as u8))
     }
 }
 
@@ -224,12 +209,6 @@ struct IndexBuilder {
     cells_of_chunks: Vec<CellId>,
 }
 
-/// A block of this chunk is a repetition.
-#[derive(Clone, Copy, Debug)]
-struct Repeated {
-    chunk: u32,
-}
-
 #[derive(Debug)]
 struct Stretch {
     runs: Vec<RunId>,
@@ -251,7 +230,7 @@ impl IndexBuilder {
         }
         let format = u16::from_le_bytes(reader.bytes()?);
         if format != FORMAT {
-            return Err(SnapshotRecordError::Format(format));
+            return Err(SnapshotRecordError::Other(RestoreError::Format { found: format }));
         }
         let version = reader.fault("the hash version is not known");
         let version =
@@ -282,11 +261,11 @@ impl IndexBuilder {
 
     /// Adds all blocks to the table, after the last was read. Fails with the chunk of a repeated
     /// block.
-    fn enter_blocks(&mut self) -> Result<(), Repeated> {
+    fn enter_blocks(&mut self) -> Result<(), RestoreError> {
         self.index.store.enter_all().map_err(|position| {
             let chunks = self.cells_of_chunks.iter();
             let later = chunks.skip(1).take_while(|&&first| first <= position.cell()).count();
-            Repeated { chunk: u32::try_from(later).unwrap_or(u32::MAX) }
+            RestoreError::Repeated { chunk: u32::try_from(later).unwrap_or(u32::MAX) }
         })
     }
 
@@ -328,7 +307,10 @@ impl IndexBuilder {
     }
 
     fn stretch(&mut self, reader: &mut PayloadReader<'_>) -> Result<(), PayloadFault> {
-        self.close_full(reader)?;
+        // Closes the stretches whose successors have all been read.
+        while self.open.last().is_some_and(|stretch| stretch.missing == 0) {
+            self.close(self.open.len() - 1, reader)?;
+        }
         let before = self.open.last().map_or(0, |above| above.depth);
         let too_long = "the chain is longer than a chain may be";
         let count = reader.length(CHAIN_BLOCKS_MAX - before, too_long)?;
@@ -354,15 +336,8 @@ impl IndexBuilder {
         if missing == 1 {
             return Err(reader.fault("a stretch goes on where no branch is"));
         }
-        let depth = before + count;
-        self.open.push(Stretch {
-            runs,
-            leaves,
-            missing,
-            last_child: None,
-            below: BTreeMap::new(),
-            depth,
-        });
+        let (depth, below) = (before + count, BTreeMap::new());
+        self.open.push(Stretch { runs, leaves, missing, last_child: None, below, depth });
         Ok(())
     }
 
@@ -425,14 +400,6 @@ impl IndexBuilder {
             return Err(reader.fault("no block has the youngest stamp"));
         }
         Ok(Digest(reader.word()?))
-    }
-
-    /// Closes the stretches whose successors have all been read.
-    fn close_full(&mut self, reader: &PayloadReader<'_>) -> Result<(), PayloadFault> {
-        while self.open.last().is_some_and(|stretch| stretch.missing == 0) {
-            self.close(self.open.len() - 1, reader)?;
-        }
-        Ok(())
     }
 
     /// Closes all stretches but the first `keep`, since their holders are known now.
@@ -523,7 +490,7 @@ impl Index {
             self.note_if_over(slot);
         }
         for &(slot, stamp) in stamps {
-            let name = self.leaf(slot, run);
+            let name = self.store.leaf(run, slot);
             let (state, mut leaves) = self.slot_and_leaves(slot);
             state.swap_mark(None, Some((name, stamp)));
             state.heap.push(stamp, run, &mut leaves);

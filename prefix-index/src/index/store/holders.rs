@@ -2,6 +2,7 @@
 
 use super::{RUN_BLOCKS_MAX, Store};
 use crate::{
+    BlockHash,
     index::view::RunId,
     sync::{AtomicU32, Ordering},
 };
@@ -74,8 +75,8 @@ impl Store {
 
     /// The index of this slot among the run's holders.
     pub(in crate::index) fn find_holder(&self, run: RunId, slot: u32) -> Option<usize> {
-        let (_, holders) = self.run(run).len_and_holders();
         let run = self.run(run);
+        let (_, holders) = run.len_and_holders();
         let first = run.holders.load(Ordering::Relaxed);
         match holders {
             0 => None,
@@ -85,6 +86,18 @@ impl Store {
                 list.iter().position(|word| word.load(Ordering::Relaxed) >> 16 == slot)
             }
         }
+    }
+
+    /// The index and the share of a slot that is known to hold a part of the run.
+    pub(in crate::index) fn held(&self, run: RunId, slot: u32) -> (usize, Holder, HolderLink) {
+        let index = self.find_holder(run, slot).expect("the slot holds a part of the run");
+        let (holder, link) = self.holder(run, index);
+        (index, holder, link)
+    }
+
+    /// The name of the last block that such a slot holds of the run.
+    pub(in crate::index) fn leaf(&self, run: RunId, slot: u32) -> BlockHash {
+        self.name(run, self.held(run, slot).1.len)
     }
 
     pub(in crate::index) fn set_holder_len(&self, run: RunId, index: usize, len: u32) {

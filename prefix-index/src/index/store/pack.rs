@@ -58,7 +58,7 @@ impl Packing {
 }
 
 /// The most cells of one run that move in one step.
-const CELLS_AT_ONCE: usize = 32;
+const MOVED_CELLS_MAX: usize = 32;
 
 /// The work of moving a cell, a list or a run, without what belongs to it; visiting an item is one.
 const MOVE_WORK: usize = 8;
@@ -118,7 +118,7 @@ impl Store {
         PackStep::Did(1)
     }
 
-    /// The word from which on lists should move. There may be no free space of the right size
+    /// Lists at or above this word should move. There may be no free space of the right size
     /// below, so a sweep may leave some in place, and the next is only worth it after many were
     /// freed.
     fn lists_surplus_from(&self) -> Option<u32> {
@@ -161,7 +161,7 @@ impl Store {
         let (mut looks, mut moves) = (0, 0);
         let mut after = None;
         let mut id = self.run(run).tail.load(Ordering::Relaxed);
-        while id != 0 && moves < CELLS_AT_ONCE && self.cells.has_room_below(keep) {
+        while id != 0 && moves < MOVED_CELLS_MAX && self.cells.has_room_below(keep) {
             looks += 1;
             let prev = self.cell(id).prev.load(Ordering::Relaxed);
             if keep <= id {
@@ -237,8 +237,7 @@ impl Store {
         }
         new.end();
         if parent != 0 {
-            let children = &self.run(parent).children_xor;
-            children.store(children.load(Ordering::Relaxed) ^ from ^ to, Ordering::Relaxed);
+            self.run(parent).toggle_children(from ^ to);
         }
         self.claim_cells(to, from);
         to

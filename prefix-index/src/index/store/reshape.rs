@@ -30,9 +30,7 @@ impl Store {
         let upper = self.take_run();
         self.write_run(upper, shape.parent, shape.depth);
         if shape.parent != 0 {
-            let parent = self.run(shape.parent);
-            let xor = parent.children_xor.load(Ordering::Relaxed) ^ run ^ upper;
-            parent.children_xor.store(xor, Ordering::Relaxed);
+            self.run(shape.parent).toggle_children(run ^ upper);
         }
         let (above, below) = share_out(&self.take_holders(run), offset);
         let list_above = self.make_list(upper, 0, above.len());
@@ -70,9 +68,7 @@ impl Store {
         let holders = self.joined_holders(upper, lower);
         let list = self.make_list(lower, below.holders, holders.len());
         if above.parent != 0 {
-            let parent = self.run(above.parent);
-            let xor = parent.children_xor.load(Ordering::Relaxed) ^ upper ^ lower;
-            parent.children_xor.store(xor, Ordering::Relaxed);
+            self.run(above.parent).toggle_children(upper ^ lower);
         }
         let tail = self.run(upper).tail.load(Ordering::Relaxed);
         self.run(lower).begin();

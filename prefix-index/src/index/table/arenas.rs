@@ -152,9 +152,7 @@ impl Arenas {
 
     /// The place in the table of the block at `position`.
     pub(super) fn home(&self, position: BlockPosition) -> HashHome {
-        let cell = self.view.cells.get(position.cell());
-        let block = cell.and_then(|cell| cell.blocks.get(position.at()));
-        let hash = block.and_then(|block| BlockHash::new(block.load(Ordering::Relaxed)));
+        let hash = BlockHash::new(self.view.name_at(position));
         HashHome::of(hash.expect("a slot names a block until it is emptied"))
     }
 

@@ -43,7 +43,7 @@ impl TableWriter {
             if let Some((one, other)) = twice {
                 return Err(one.position.max(other.position));
             }
-            self.fill_segments(arenas, &part, (part_bits, prefix), &mut filled);
+            self.fill_segments(arenas, &part, part_bits, prefix, &mut filled);
         }
         self.point_all(arenas, &filled.segments);
         for position in filled.beyond {
@@ -57,15 +57,16 @@ impl TableWriter {
         &mut self,
         arenas: &mut Arenas,
         blocks: &[Mixed],
-        (depth, prefix): (u32, u32),
+        depth: u32,
+        prefix: u32,
         filled: &mut Filled,
     ) {
         let room = usize::from(SPLIT_ABOVE);
         if room < blocks.len() && depth < filled.depth_max {
             let middle = blocks.partition_point(|block| !block.home().has_bit(depth));
             let (low, high) = blocks.split_at(middle);
-            self.fill_segments(arenas, low, (depth + 1, prefix << 1), filled);
-            self.fill_segments(arenas, high, (depth + 1, prefix << 1 | 1), filled);
+            self.fill_segments(arenas, low, depth + 1, prefix << 1, filled);
+            self.fill_segments(arenas, high, depth + 1, prefix << 1 | 1, filled);
             return;
         }
         let segment = self.take_segment(arenas, depth, prefix);

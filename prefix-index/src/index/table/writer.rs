@@ -76,10 +76,7 @@ impl TableWriter {
         }
         let first = arenas.segment_of(home);
         let mut segment = first;
-        loop {
-            if self.entries(segment) < SPLIT_ABOVE {
-                break;
-            }
+        while SPLIT_ABOVE <= self.entries(segment) {
             if segment == first && self.split(arenas, first) {
                 return self.insert(arenas, home, position);
             }
