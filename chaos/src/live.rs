@@ -1,18 +1,14 @@
 //! Recorded traffic in real time, through a real Envoy, to pickers and model servers that run already: any picker can be
 //! measured so.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use convoy_eppctl::bench::{RecordedRequest, RecordedTraffic};
 use convoy_tests::{
     body::ScriptedBody,
-    client::{HttpConnection, Protocol},
-    conversations::read_answer,
-    envoy::{Bootstrap, Envoy, EnvoyEndpoint, EnvoyError, PickerTransport},
+    client,
+    conversations::{self, AnswerUsage},
+    envoy::{Bootstrap, Envoy, EnvoyError, PickerTransport},
 };
 use tokio::{
     task::JoinSet,
@@ -48,52 +44,40 @@ pub async fn replay(
     settings: &LiveSettings,
 ) -> Result<LiveReport, EnvoyError> {
     let bootstrap = Bootstrap { transport: PickerTransport::Plaintext, ..Bootstrap::default() };
-    let envoy = Envoy::start(bootstrap).await?;
-    let servers: Vec<_> = settings.servers.iter().copied().map(EnvoyEndpoint::healthy).collect();
-    envoy.set_model_servers(&servers).await?;
+    let envoy = Envoy::in_front_of(&settings.servers, bootstrap).await?;
     envoy.set_pickers(&settings.pickers).await?;
-    let (gateway, model) = (envoy.address(), Arc::<str>::from(settings.model.as_str()));
-    let (traffic, report) = (Arc::new(traffic), Arc::<Mutex<LiveReport>>::default());
+    let (gateway, traffic) = (envoy.address(), Arc::new(traffic));
     let (began_at, mut requests) = (Instant::now(), JoinSet::new());
-    for (number, recorded) in traffic.requests().iter().enumerate() {
+    for recorded in traffic.requests().iter().cloned() {
         sleep_until(began_at + recorded.at.div_f64(settings.speed)).await;
-        while requests.try_join_next().is_some() {}
-        let (traffic, model, report) =
-            (Arc::clone(&traffic), Arc::clone(&model), Arc::clone(&report));
-        requests.spawn(async move {
-            let Some(recorded) = traffic.requests().get(number) else { return };
-            let served = ask(gateway, &model, (traffic.prompt(recorded), recorded)).await;
-            let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
-            report.requests += 1;
-            match served {
-                Some(served) => {
-                    report.first_token_after.push(served.first_token_after);
-                    report.prompt_tokens += served.prompt_tokens;
-                    report.cached_tokens += served.cached_tokens;
-                }
-                None => report.failed += 1,
-            }
-        });
+        // Writing a long prompt must not delay the next request.
+        let (traffic, model) = (Arc::clone(&traffic), settings.model.clone());
+        requests
+            .spawn(async move { ask(gateway, &model, traffic.prompt(&recorded), &recorded).await });
     }
-    while requests.join_next().await.is_some() {}
-    let mut report = std::mem::take(&mut *report.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut report = LiveReport::default();
+    for served in requests.join_all().await {
+        report.requests += 1;
+        match served {
+            Some((first_token_after, usage)) => {
+                report.first_token_after.push(first_token_after);
+                report.prompt_tokens += usage.prompt;
+                report.cached_tokens += usage.cached;
+            }
+            None => report.failed += 1,
+        }
+    }
     report.first_token_after.sort_unstable();
     Ok(report)
 }
 
-/// A request with a whole answer.
-struct LiveAnswer {
-    first_token_after: Duration,
-    prompt_tokens: u64,
-    cached_tokens: u64,
-}
-
-/// Sends one request. `None` without a whole answer.
+/// Sends one request. Returns the time to its first token and its usage; `None` without a whole answer.
 async fn ask(
     gateway: SocketAddr,
     model: &str,
-    (prompt, recorded): (String, &RecordedRequest),
-) -> Option<LiveAnswer> {
+    prompt: String,
+    recorded: &RecordedRequest,
+) -> Option<(Duration, AnswerUsage)> {
     let body = serde_json::json!({
         "model": model,
         "prompt": prompt,
@@ -101,17 +85,7 @@ async fn ask(
         "stream": true,
         "stream_options": { "include_usage": true },
     });
-    let request = http::Request::post("/v1/completions")
-        .header(http::header::CONTENT_TYPE, "application/json")
-        .body(ScriptedBody::whole(body.to_string()))
-        .ok()?;
-    let mut connection = HttpConnection::open(gateway, Protocol::Http1).await.ok()?;
-    let answer = connection.send(request).await.ok()?.whole().await.ok()?;
-    let read = read_answer(&answer.body).filter(|read| read.is_complete)?;
-    let usage = read.usage?;
-    Some(LiveAnswer {
-        first_token_after: answer.first_byte?,
-        prompt_tokens: usage.prompt,
-        cached_tokens: usage.cached,
-    })
+    let request = client::post("/v1/completions", ScriptedBody::whole(body.to_string()));
+    let answer = conversations::ask(gateway, request).await.ok()?;
+    Some((answer.response.first_byte?, answer.usage().ok()?))
 }

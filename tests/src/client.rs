@@ -45,6 +45,8 @@ pub enum ClientError {
     Connect { address: SocketAddr, source: io::Error },
     #[error("the connection failed")]
     Http(#[from] hyper::Error),
+    #[error("the response was cut off")]
+    Cut(#[source] hyper::Error),
 }
 
 /// A response whose headers have arrived.
@@ -67,6 +69,27 @@ pub struct WholeResponse {
     pub first_byte: Option<Duration>,
     /// From sending the request to the end of the response.
     pub total: Duration,
+}
+
+/// Sends `request` on an HTTP/1.1 connection of its own, and reads the whole response.
+pub async fn send(
+    address: SocketAddr,
+    request: Request<ScriptedBody>,
+) -> Result<WholeResponse, ClientError> {
+    let mut connection = HttpConnection::open(address, Protocol::Http1).await?;
+    connection.send(request).await?.whole().await
+}
+
+/// The same for a GET of `path`.
+pub async fn get(address: SocketAddr, path: &str) -> Result<WholeResponse, ClientError> {
+    let request = Request::get(path).header(http::header::HOST, address.to_string());
+    send(address, request.body(ScriptedBody::empty()).expect("callers pass valid paths")).await
+}
+
+/// A POST of JSON to `path`.
+pub fn post(path: &str, body: ScriptedBody) -> Request<ScriptedBody> {
+    let request = Request::post(path).header(http::header::CONTENT_TYPE, "application/json");
+    request.body(body).expect("callers pass valid paths")
 }
 
 impl HttpConnection {
@@ -136,7 +159,7 @@ impl ResponseStream {
     /// Waits for the next part of the body; none at its end.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         while let Some(frame) = self.body.frame().await {
-            if let Ok(data) = frame?.into_data() {
+            if let Ok(data) = frame.map_err(ClientError::Cut)?.into_data() {
                 return Ok(Some(data));
             }
         }
@@ -149,7 +172,7 @@ impl ResponseStream {
         let mut trailers = HeaderMap::new();
         let mut first_byte = None;
         while let Some(frame) = self.body.frame().await {
-            match frame?.into_data() {
+            match frame.map_err(ClientError::Cut)?.into_data() {
                 Ok(data) => {
                     first_byte.get_or_insert_with(|| self.sent_at.elapsed());
                     body.extend_from_slice(&data);
@@ -169,6 +192,11 @@ impl ResponseStream {
 }
 
 impl WholeResponse {
+    /// The body, as text.
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
     /// The value of a header, as text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()

@@ -2,7 +2,6 @@
 
 mod configuration;
 
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,10 +17,9 @@ pub use configuration::{
     write_filtering_configuration,
 };
 
-use crate::binaries::{self, BuildError};
 use crate::body::ScriptedBody;
-use crate::client::{HttpConnection, Protocol};
-use crate::processes::{self, ChildProcess, NeverHappened, eventually};
+use crate::processes::{ChildProcess, ProcessStartError};
+use crate::{binaries, client};
 
 /// How long a picker may take until it is SERVING. It takes milliseconds on an idle machine; one that finds no cluster
 /// with a quorum waits for half a minute.
@@ -44,8 +42,8 @@ pub struct EppLaunch {
 /// A running picker. It is killed when dropped, and when this process ends.
 #[derive(Debug)]
 pub struct Epp {
-    process: ChildProcess,
-    ports: EppPorts,
+    pub(crate) process: ChildProcess,
+    pub(crate) ports: EppPorts,
 }
 
 /// The addresses of a picker.
@@ -67,21 +65,6 @@ pub enum EppReadiness {
     Gone,
 }
 
-/// Why a picker could not be started.
-#[derive(Debug, thiserror::Error)]
-pub enum EppError {
-    #[error("cannot build the picker")]
-    Build(#[source] BuildError),
-    #[error("cannot write in {directory}")]
-    Files { directory: PathBuf, source: io::Error },
-    #[error("cannot start the picker")]
-    Start(#[source] processes::ProcessStartError),
-    #[error("the picker exited during its start; the end of its log:\n{log}")]
-    Ended { log: String },
-    #[error("the picker did not become ready; the end of its log:\n{log}")]
-    NotReady { log: String, source: NeverHappened },
-}
-
 impl EppLaunch {
     /// The picker's data directory.
     pub fn data_directory(&self) -> PathBuf {
@@ -89,7 +72,7 @@ impl EppLaunch {
     }
 
     /// Writes the configuration. Returns the flags of every chart, with free ports, followed by its own flags.
-    pub fn arguments(&self) -> io::Result<Vec<String>> {
+    pub fn arguments(&self) -> Result<Vec<String>, ProcessStartError> {
         let chart = [
             "--pool-name=demo",
             "--pool-namespace=default",
@@ -100,7 +83,8 @@ impl EppLaunch {
             "--metrics-port=0",
             "--admin-listen=127.0.0.1:0",
         ];
-        let configuration = configuration::write(self)?;
+        let configuration = configuration::write(self)
+            .map_err(|source| ProcessStartError::Files { path: self.directory.clone(), source })?;
         let files = [("config-file", configuration), ("data-dir", self.data_directory())];
         let files = files.map(|(flag, path)| format!("--{flag}={}", path.display()));
         let all = chart.map(str::to_owned).into_iter().chain(files);
@@ -110,29 +94,34 @@ impl EppLaunch {
 
 impl Epp {
     /// Starts a picker on free ports and waits until it is SERVING.
-    pub async fn start(launch: &EppLaunch) -> Result<Self, EppError> {
-        Self::start_binary(&binaries::epp().map_err(EppError::Build)?, launch).await
+    pub async fn start(launch: &EppLaunch) -> Result<Self, ProcessStartError> {
+        Self::start_binary(&binaries::epp()?, launch).await
     }
 
     /// The same with another `epp` than this version's.
-    pub async fn start_binary(binary: &Path, launch: &EppLaunch) -> Result<Self, EppError> {
-        let arguments = launch
-            .arguments()
-            .map_err(|source| EppError::Files { directory: launch.directory.clone(), source })?;
+    pub async fn start_binary(
+        binary: &Path,
+        launch: &EppLaunch,
+    ) -> Result<Self, ProcessStartError> {
         let mut command = Command::new(binary);
-        command.args(arguments).env("POD_NAME", &launch.name);
+        command.args(launch.arguments()?).env("POD_NAME", &launch.name);
         Self::start_as(&launch.name, command, &launch.directory).await
     }
 
     /// Runs `command`, a picker that logs JSON, and waits until it is SERVING. Its logs go to files called `name` in
     /// `logs`.
-    pub async fn start_as(name: &str, command: Command, logs: &Path) -> Result<Self, EppError> {
-        let mut process = ChildProcess::start(name, command, logs).map_err(EppError::Start)?;
-        match serving(&mut process).await {
-            Ok(Some(ports)) => Ok(Self { process, ports }),
-            Ok(None) => Err(EppError::Ended { log: process.log_tail(20) }),
-            Err(source) => Err(EppError::NotReady { log: process.log_tail(20), source }),
-        }
+    pub async fn start_as(
+        name: &str,
+        command: Command,
+        logs: &Path,
+    ) -> Result<Self, ProcessStartError> {
+        let mut process = ChildProcess::start(name, command, logs)?;
+        let serving = process.ready(READY_TIMEOUT, async |process| {
+            let logged = EppPorts::in_log(&process.stderr());
+            let ports = logged.or_else(|| EppPorts::in_log(&process.stdout()))?;
+            (EppReadiness::of(ports.health).await == EppReadiness::Serving).then_some(ports)
+        });
+        Ok(Self { ports: serving.await?, process })
     }
 
     /// Its addresses.
@@ -152,13 +141,11 @@ impl Epp {
 
     /// Its metrics page; `None` if it does not answer.
     pub async fn metrics_page(&self) -> Option<String> {
-        let mut connection =
-            HttpConnection::open(self.ports.metrics, Protocol::Http1).await.ok()?;
         let request =
             http::Request::get("/metrics").header("accept", "application/openmetrics-text");
         let request = request.body(ScriptedBody::empty()).ok()?;
-        let answer = connection.send(request).await.ok()?.whole().await.ok()?;
-        answer.status.is_success().then(|| String::from_utf8_lossy(&answer.body).into_owned())
+        let answer = client::send(self.ports.metrics, request).await.ok()?;
+        answer.status.is_success().then(|| answer.text())
     }
 }
 
@@ -221,7 +208,7 @@ pub fn metric(page: &str, name: &str) -> f64 {
 
 /// The quantile of the histogram `name`, as the bound of its bucket, over all series: of the values that were added
 /// between the page `before` and `page`. `None` if there are none, or the bound is infinite.
-pub fn metric_quantile((before, page): (&str, &str), name: &str, quantile: f64) -> Option<f64> {
+pub fn metric_quantile(before: &str, page: &str, name: &str, quantile: f64) -> Option<f64> {
     let count = format!("{name}_count");
     let all = metric(page, &count) - metric(before, &count);
     let mut bounds: Vec<f64> = Vec::new();
@@ -242,20 +229,6 @@ pub fn metric_quantile((before, page): (&str, &str), name: &str, quantile: f64) 
     };
     let is_within = |bound: &f64| quantile * all <= within(page, *bound) - within(before, *bound);
     bounds.into_iter().filter(|_| 0.0 < all).find(is_within)
-}
-
-/// Waits until the picker has logged its addresses and is SERVING. `None` if it exited.
-async fn serving(process: &mut ChildProcess) -> Result<Option<EppPorts>, NeverHappened> {
-    eventually("the picker's readiness", READY_TIMEOUT, async || {
-        if process.exit_status().is_ok_and(|status| status.is_some()) {
-            return Some(None);
-        }
-        let ports =
-            EppPorts::in_log(&process.stderr()).or_else(|| EppPorts::in_log(&process.stdout()))?;
-        let serves = EppReadiness::of(ports.health).await == EppReadiness::Serving;
-        serves.then_some(Some(ports))
-    })
-    .await
 }
 
 #[cfg(test)]
@@ -279,7 +252,7 @@ mod tests {
         };
         let quantile = |before, after| {
             let (before, after) = (page(before), page(after));
-            metric_quantile((&before, &after), "h", 0.9)
+            metric_quantile(&before, &after, "h", 0.9)
         };
         assert_eq!(quantile([0, 0, 0], [80, 100, 100]), Some(0.5));
         assert_eq!(quantile([0, 20, 20], [80, 100, 100]), Some(0.1));

@@ -7,6 +7,7 @@ pub mod client;
 pub mod cluster;
 pub mod conversations;
 pub mod demo;
+pub mod deployment;
 pub mod envoy;
 pub mod epp;
 pub mod figures;

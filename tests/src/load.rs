@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// Between two requests of a load that does not say otherwise: 200 a second.
@@ -15,29 +15,29 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The fault of a request that got no response at all.
 pub const NO_RESPONSE: &str = "no response";
 
-/// A running load.
+/// A running load, which keeps a `T` of each good response.
 #[derive(Debug)]
-pub struct RunningLoad {
+pub struct RunningLoad<T = ()> {
     stop: oneshot::Sender<()>,
-    running: JoinSet<Vec<Sent>>,
+    running: JoinSet<Vec<Sent<T>>>,
 }
 
 /// The outcome of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct Sent<T = ()> {
     /// When it was sent, since the start of the load.
     pub at: Duration,
     pub took: Duration,
-    /// What is wrong with the response, if anything.
-    pub fault: Option<String>,
+    /// What was kept of the response, or what is wrong with it.
+    pub outcome: Result<T, String>,
 }
 
-impl RunningLoad {
-    /// Starts to send requests with `send`, which gets the request's number and returns what is wrong with the response.
+impl<T: Send + 'static> RunningLoad<T> {
+    /// Starts to send requests with `send`, which gets the request's number and returns its outcome.
     /// At most `in_flight_max` requests are in flight, so that a busy machine gets no more than it can serve.
     pub fn start<F>(in_flight_max: usize, send: impl Fn(usize) -> F + Send + 'static) -> Self
     where
-        F: Future<Output = Result<(), String>> + Send + 'static,
+        F: Future<Output = Result<T, String>> + Send + 'static,
     {
         Self::start_every(REQUEST_INTERVAL, in_flight_max, send)
     }
@@ -49,31 +49,30 @@ impl RunningLoad {
         send: impl Fn(usize) -> F + Send + 'static,
     ) -> Self
     where
-        F: Future<Output = Result<(), String>> + Send + 'static,
+        F: Future<Output = Result<T, String>> + Send + 'static,
     {
         let (stop, stopped) = oneshot::channel();
         let mut running = JoinSet::new();
-        running.spawn(send_until(stopped, (request_interval, in_flight_max), send));
+        running.spawn(send_until(stopped, request_interval, in_flight_max, send));
         Self { stop, running }
     }
 
-    /// Stops sending, waits for the requests in flight, and returns the outcome of all.
-    pub async fn stop(mut self) -> Vec<Sent> {
+    /// Stops sending, waits for the requests in flight, and returns the outcome of all in the order in which they ended.
+    pub async fn stop(mut self) -> Vec<Sent<T>> {
         // An error means that the sending task has ended; joining it returns why.
         let _failed = self.stop.send(());
-        let sent =
-            self.running.join_next().await.expect("the set has one task, which is joined once");
-        sent.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
+        joined(self.running.join_next().await.expect("the set has one task, which is joined once"))
     }
 }
 
-async fn send_until<F>(
+async fn send_until<T: Send + 'static, F>(
     mut stopped: oneshot::Receiver<()>,
-    (request_interval, in_flight_max): (Duration, usize),
+    request_interval: Duration,
+    in_flight_max: usize,
     send: impl Fn(usize) -> F,
-) -> Vec<Sent>
+) -> Vec<Sent<T>>
 where
-    F: Future<Output = Result<(), String>> + Send + 'static,
+    F: Future<Output = Result<T, String>> + Send + 'static,
 {
     let began = Instant::now();
     let mut ticks = interval(request_interval);
@@ -92,16 +91,18 @@ where
         let answer = timeout(ANSWER_TIMEOUT, send(number));
         in_flight.spawn(async move {
             let sent_at = Instant::now();
-            let answered = answer.await.unwrap_or_else(|_| Err(NO_RESPONSE.to_owned()));
+            let outcome = answer.await.unwrap_or_else(|_| Err(NO_RESPONSE.to_owned()));
             let (at, took) = (sent_at.duration_since(began), sent_at.elapsed());
-            Sent { at, took, fault: answered.err() }
+            Sent { at, took, outcome }
         });
     }
     while let Some(one) = in_flight.join_next().await {
         outcomes.push(one);
     }
-    let known = |one: Result<Sent, tokio::task::JoinError>| {
-        one.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
-    };
-    outcomes.into_iter().map(known).collect()
+    outcomes.into_iter().map(joined).collect()
+}
+
+/// What a task returned. Its panic goes on here; none is cancelled while it is waited for.
+fn joined<T>(task: Result<T, JoinError>) -> T {
+    task.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
 }

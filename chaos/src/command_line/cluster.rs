@@ -48,7 +48,7 @@ pub(super) fn run(parser: Parser) -> Result<ExitCode, lexopt::Error> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let attacked = runtime
         .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(attack((arguments, command), plan)));
+        .and_then(|runtime| runtime.block_on(attack(arguments, command, plan)));
     Ok(attacked.unwrap_or_else(fail))
 }
 
@@ -107,7 +107,8 @@ fn command() -> String {
 }
 
 async fn attack(
-    (arguments, command): (ClusterArguments, String),
+    arguments: ClusterArguments,
+    command: String,
     plan: FaultPlan,
 ) -> Result<ExitCode, String> {
     let ClusterArguments { target, mut settings, gateway, host, model, yes } = arguments;
@@ -138,7 +139,7 @@ async fn attack(
     };
     let faults = faults.unwrap_or_else(|panic| resume_unwind(panic));
     let of = format!("namespace {namespace}");
-    let ended = faults.map(|faults| faults::conclude(report::CLUSTER, (of, command), faults));
+    let ended = faults.map(|faults| faults::conclude(report::CLUSTER, of, command, faults));
     tidied.and(ended)
 }
 

@@ -6,12 +6,13 @@ use std::{
     time::Duration,
 };
 
+use convoy_tests::deployment::DeploymentError;
 use lexopt::{Arg, Parser};
 
 use super::{PROGRAM, fail, minutes, positive, print, warn, whole_number};
 use crate::{
     faults::{self, FaultPlan, FaultReport, counted},
-    processes::{ProcessEnvironment, ProcessesError},
+    processes::ProcessEnvironment,
     report::{self, FaultsRun},
 };
 
@@ -26,7 +27,7 @@ pub(super) fn run(parser: Parser) -> Result<ExitCode, lexopt::Error> {
     warn("building what it needs, if that is not built yet");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let run = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-        let run = runtime.block_on(run_all((replicas, picker.as_deref()), plan));
+        let run = runtime.block_on(run_all(replicas, picker.as_deref(), plan));
         run.map_err(|error| convoy_system::chain(&error))
     });
     Ok(match run {
@@ -34,7 +35,7 @@ pub(super) fn run(parser: Parser) -> Result<ExitCode, lexopt::Error> {
             let command = command(format!(" --count {}", faults.len()));
             let of =
                 if picker.is_some() { "separate replicas of another picker" } else { "replicas" };
-            conclude(report::PROCESSES, (format!("{replicas} {of}"), command), faults)
+            conclude(report::PROCESSES, format!("{replicas} {of}"), command, faults)
         }
         Err(error) => fail(error),
     })
@@ -66,9 +67,10 @@ fn read(mut parser: Parser) -> Result<(usize, Option<PathBuf>, FaultPlan), lexop
 }
 
 async fn run_all(
-    (replicas, picker): (usize, Option<&Path>),
+    replicas: usize,
+    picker: Option<&Path>,
     plan: FaultPlan,
-) -> Result<Vec<FaultReport>, ProcessesError> {
+) -> Result<Vec<FaultReport>, DeploymentError> {
     let mut environment = ProcessEnvironment::start(replicas, picker).await?;
     Ok(faults::run(&mut environment, plan, |report| print(&line(report))).await)
 }
@@ -76,7 +78,8 @@ async fn run_all(
 /// Sums up what happened to `of`, and keeps it in `file` for a report, with the command that repeats it.
 pub(super) fn conclude(
     file: &str,
-    (of, command): (String, String),
+    of: String,
+    command: String,
     faults: Vec<FaultReport>,
 ) -> ExitCode {
     let sum = |of: fn(&FaultReport) -> u64| faults.iter().map(of).sum::<u64>();

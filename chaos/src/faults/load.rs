@@ -1,15 +1,11 @@
 //! The requests that run through the gateway while faults happen.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use convoy_tests::{
     body::ScriptedBody,
-    client::{HttpConnection, Protocol},
-    conversations::{AnswerUsage, read_answer},
+    client::ClientError,
+    conversations::{self, AnswerUsage, AskError},
     load::{NO_RESPONSE, RunningLoad, Sent},
 };
 use tokio::time::Instant;
@@ -32,9 +28,8 @@ pub struct GatewayTarget {
 
 /// A running load.
 pub(super) struct GatewayLoad {
-    running: RunningLoad,
+    running: RunningLoad<TimedAnswer>,
     began_at: Instant,
-    served: Arc<Mutex<Vec<TimedAnswer>>>,
 }
 
 /// A request with a whole response.
@@ -59,12 +54,9 @@ pub(super) struct LoadOutcome {
 impl GatewayLoad {
     pub(super) fn start(gateway: &GatewayTarget, asks: &Arc<GrowingConversations>) -> Self {
         let (gateway, asks) = (Arc::new(gateway.clone()), Arc::clone(asks));
-        let served = Arc::<Mutex<Vec<TimedAnswer>>>::default();
-        let (interval, kept) = (gateway.request_interval, Arc::clone(&served));
-        let began_at = Instant::now();
+        let (interval, began_at) = (gateway.request_interval, Instant::now());
         let running = RunningLoad::start_every(interval, IN_FLIGHT_MAX, move |_| {
-            let (gateway, asks, kept) =
-                (Arc::clone(&gateway), Arc::clone(&asks), Arc::clone(&kept));
+            let (gateway, asks) = (Arc::clone(&gateway), Arc::clone(&asks));
             async move {
                 let sent_at = Instant::now();
                 let turn = asks.next();
@@ -72,20 +64,21 @@ impl GatewayLoad {
                 asks.answered(&turn, prompt);
                 let (ended_at, known_tokens) = (Instant::now(), turn.known_tokens);
                 let cached_tokens = cached.min(known_tokens);
-                let one = TimedAnswer { sent_at, ended_at, known_tokens, cached_tokens };
-                kept.lock().unwrap_or_else(PoisonError::into_inner).push(one);
-                Ok(())
+                Ok(TimedAnswer { sent_at, ended_at, known_tokens, cached_tokens })
             }
         });
-        Self { running, began_at, served }
+        Self { running, began_at }
     }
 
     pub(super) async fn stop(self) -> LoadOutcome {
-        let sent = self.running.stop().await;
-        let failed = |Sent { at, fault, .. }| Some((self.began_at + at, fault?));
-        let served =
-            std::mem::take(&mut *self.served.lock().unwrap_or_else(PoisonError::into_inner));
-        LoadOutcome { served, failed: sent.into_iter().filter_map(failed).collect() }
+        let mut all = LoadOutcome::default();
+        for Sent { at, outcome, .. } in self.running.stop().await {
+            match outcome {
+                Ok(answer) => all.served.push(answer),
+                Err(fault) => all.failed.push((self.began_at + at, fault)),
+            }
+        }
+        all
     }
 }
 
@@ -98,14 +91,11 @@ async fn ask(gateway: &GatewayTarget, prompt: &str) -> Result<AnswerUsage, Strin
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(ScriptedBody::whole(body.to_string()))
         .map_err(|error| error.to_string())?;
-    let opened = HttpConnection::open(*address, Protocol::Http1).await;
-    // A connection that is dropped ends the response.
-    let mut connection = opened.map_err(|_broken| NO_RESPONSE.to_owned())?;
-    let begun = connection.send(request).await.map_err(|_broken| NO_RESPONSE.to_owned())?;
-    let answer = begun.whole().await.map_err(|_broken| "the response was cut off".to_owned())?;
-    if !answer.status.is_success() {
-        return Err(format!("status {}", answer.status.as_u16()));
-    }
-    let usage = read_answer(&answer.body).and_then(|answer| answer.usage);
-    usage.ok_or_else(|| "a response without its usage".to_owned())
+    let usage = conversations::ask(*address, request).await.and_then(|answer| answer.usage());
+    usage.map_err(|error| match error {
+        AskError::Client(cut @ ClientError::Cut(_)) => cut.to_string(),
+        AskError::Client(_) | AskError::Timeout(_) => NO_RESPONSE.to_owned(),
+        AskError::Status { status, .. } => format!("status {status}"),
+        AskError::Incomplete | AskError::Missing(_) => "a response without its usage".to_owned(),
+    })
 }

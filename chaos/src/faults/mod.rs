@@ -78,7 +78,7 @@ pub async fn run<T: FaultTarget>(
             next.extend(kinds);
         }
         let Some(fault) = next.pop_front() else { break };
-        let report = run_fault(target, &fault, (&asks, began_at)).await;
+        let report = run_fault(target, &fault, &asks, began_at).await;
         progress(&report);
         let is_over = report.failure.is_some();
         reports.push(report);
@@ -93,7 +93,8 @@ pub async fn run<T: FaultTarget>(
 async fn run_fault<T: FaultTarget>(
     target: &mut T,
     fault: &T::Fault,
-    (asks, first_at): (&Arc<GrowingConversations>, Instant),
+    asks: &Arc<GrowingConversations>,
+    first_at: Instant,
 ) -> FaultReport {
     let load = target.gateway().map(|gateway| GatewayLoad::start(gateway, asks));
     sleep(STEADY_TIME).await;

@@ -1,23 +1,19 @@
 //! The processes: replicas, simulated model servers, and Envoy.
 
-use std::{fs, net::SocketAddr, path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use convoy_tests::{
-    binaries,
-    envoy::{
-        Bootstrap, DEATH_DISCOVERY_DELAY, DISCOVERY_DELAY, Envoy, EnvoyEndpoint, PickerTransport,
-    },
+    cluster::{LinkState, PickerProgram, TestCluster, TestClusterError},
+    deployment::{Deployment, DeploymentError, TestPool},
+    envoy::{Bootstrap, DEATH_DISCOVERY_DELAY, PickerTransport},
     epp::{list_endpoints, unlist_endpoint},
-    model_server::{ControlCommand, ModelServers, control::SimulatedPage},
-    scratch::ScratchDirectory,
+    model_server::{ControlCommand, control::SimulatedPage},
 };
 use tokio::time::{Instant, sleep};
 
 use super::{
-    ProcessesError,
     fault::ProcessFault,
-    proxy::LinkCondition,
-    replicas::PickerReplicas,
+    proxy::{LinkCondition, LinkProxies},
     violations::{self, ReadLogs},
 };
 use crate::faults::{FaultEffect, FaultTarget, GatewayTarget};
@@ -35,53 +31,50 @@ const FAULT_TIME: Duration = Duration::from_secs(3);
 /// For all replicas to know a changed list of endpoints.
 const LISTED_AFTER: Duration = Duration::from_secs(1);
 
+/// What Convoy's replicas get beside the flags of every chart.
+const REPLICA_FLAGS: [&str; 2] = ["--reform-after=10s", "--termination-grace-period=30s"];
+
 /// The running processes, in the order in which they are dropped.
 pub struct ProcessEnvironment {
-    envoy: Envoy,
+    deployment: Deployment,
     gateway: GatewayTarget,
-    replicas: PickerReplicas,
+    /// Convoy's replicas share one index, over links with proxies. Those of other pickers know nothing of each other.
+    is_convoy: bool,
+    proxies: LinkProxies,
     count: usize,
     logs: ReadLogs,
-    servers: ModelServers,
-    directory: ScratchDirectory,
 }
 
 impl ProcessEnvironment {
-    /// Starts so many replicas of `program`, and all that they need; `None`: this version's `epp`.
-    pub async fn start(replicas: usize, program: Option<&Path>) -> Result<Self, ProcessesError> {
-        let (count, directory) = (replicas, ScratchDirectory::new("chaos")?);
-        let listen = ["--listen=127.0.0.1:0"; SERVERS];
-        let played = listen.iter().chain(&SERVER_FLAGS);
-        let binary = binaries::model_server()?;
-        let servers = ModelServers::start(&binary, played, directory.path()).await?;
-        let addresses = addresses(&servers);
-        list_endpoints(directory.path(), &addresses)?;
-        let mut replicas = PickerReplicas::of(program, count, directory.path()).await?;
-        replicas.start_missing().await?;
-        replicas.agreed().await?;
-        let transport = match program {
-            None => PickerTransport::Tls,
-            Some(_) => PickerTransport::Plaintext,
+    /// Starts `count` replicas of `program`, and all that they need; `None`: this version's `epp`.
+    pub async fn start(count: usize, program: Option<&Path>) -> Result<Self, DeploymentError> {
+        let pool = TestPool::start("chaos", SERVERS, &SERVER_FLAGS).await?;
+        let (cluster, proxies, transport) = if let Some(program) = program {
+            let mut cluster = TestCluster::stopped(&pool.launch(count, LinkState::None, &[]))?;
+            for position in 0..count {
+                cluster.set_program(position, PickerProgram::Other(program.to_owned()))?;
+            }
+            cluster.start_missing().await?;
+            (cluster, LinkProxies::default(), PickerTransport::Plaintext)
+        } else {
+            let mut launches = pool.launch(count, LinkState::Mutual, &REPLICA_FLAGS).each()?;
+            let proxies = LinkProxies::between(&mut launches).await?;
+            let mut cluster = TestCluster::of(launches);
+            cluster.start_missing().await?;
+            cluster.agreed().await?;
+            (cluster, proxies, PickerTransport::Tls)
         };
-        let envoy = Envoy::start(Bootstrap { transport, ..Bootstrap::default() }).await?;
-        let endpoints: Vec<_> = addresses.into_iter().map(EnvoyEndpoint::healthy).collect();
-        envoy.set_model_servers(&endpoints).await?;
-        let address = envoy.address();
+        let bootstrap = Bootstrap { transport, ..Bootstrap::default() };
+        let deployment = Deployment::start(pool, cluster, bootstrap).await?;
+        let address = deployment.gateway.address();
         let gateway = GatewayTarget {
             address,
             host: address.to_string(),
             model: "sim/llama".to_owned(),
             request_interval: REQUEST_INTERVAL,
         };
-        let logs = ReadLogs::default();
-        let environment = Self { envoy, gateway, replicas, count, logs, servers, directory };
-        environment.publish().await?;
-        Ok(environment)
-    }
-
-    /// Has Envoy know which replicas run, as endpoint discovery does.
-    async fn publish(&self) -> Result<(), ProcessesError> {
-        Ok(self.envoy.set_pickers(&self.replicas.addresses()).await?)
+        let (is_convoy, logs) = (program.is_none(), ReadLogs::default());
+        Ok(Self { deployment, gateway, is_convoy, proxies, count, logs })
     }
 
     /// Kills replicas at once, and starts them after `change`. Requests may fail until none is sent to a replica that is
@@ -89,60 +82,49 @@ impl ProcessEnvironment {
     async fn killed(
         &mut self,
         replicas: impl IntoIterator<Item = usize>,
-        change: impl FnOnce(&mut PickerReplicas) -> Result<(), ProcessesError>,
-    ) -> Result<FaultEffect, ProcessesError> {
+        change: impl FnOnce(&mut TestCluster) -> Result<(), TestClusterError>,
+    ) -> Result<FaultEffect, DeploymentError> {
         for of in replicas {
-            self.replicas.kill(of)?;
+            self.deployment.cluster.kill(of)?;
         }
-        change(&mut self.replicas)?;
-        sleep(DEATH_DISCOVERY_DELAY).await;
-        self.publish().await?;
+        change(&mut self.deployment.cluster)?;
+        self.deployment.discover(DEATH_DISCOVERY_DELAY).await?;
         let noticed_at = Instant::now();
-        let serves = !self.replicas.addresses().is_empty();
-        self.start_missing().await?;
+        let serves = !self.deployment.cluster.pickers().is_empty();
+        self.deployment.start_missing().await?;
         let losses_until = Some(if serves { noticed_at } else { Instant::now() });
         Ok(FaultEffect { losses_until, ..FaultEffect::default() })
     }
 
-    /// Restarts a replica as a rolling update does: it leaves endpoint discovery and gets SIGTERM at the same time.
-    async fn restart(&mut self, of: usize) -> Result<(), ProcessesError> {
-        let leaving = self.replicas.terminate(of)?;
-        sleep(DISCOVERY_DELAY).await;
-        self.publish().await?;
-        leaving.ended().await?;
-        self.start_missing().await
-    }
-
-    async fn start_missing(&mut self) -> Result<(), ProcessesError> {
-        self.replicas.start_missing().await?;
-        sleep(DISCOVERY_DELAY).await;
-        self.publish().await
-    }
-
-    /// Has the links to one replica, or to all, be bad for a while.
+    /// Makes the links to one replica, or to all, bad for a while.
     async fn bad_links(&self, to: Option<usize>, condition: LinkCondition) {
-        self.replicas.set_links(to, &condition);
+        self.proxies.set(to, &condition);
         sleep(FAULT_TIME).await;
-        self.replicas.set_links(None, &LinkCondition::Good);
+        self.proxies.set(None, &LinkCondition::Good);
     }
 
-    async fn command(&self, server: usize, command: &ControlCommand) -> Result<(), ProcessesError> {
-        match self.servers.servers().get(server) {
+    async fn command(
+        &self,
+        server: usize,
+        command: &ControlCommand,
+    ) -> Result<(), DeploymentError> {
+        match self.deployment.pool.servers.servers().get(server) {
             Some(server) => Ok(server.command(command).await?),
             None => Ok(()),
         }
     }
 
     /// Returns how many requests were sent to the model server while it was not listed.
-    async fn unlist(&self, server: usize) -> Result<u64, ProcessesError> {
-        let all = addresses(&self.servers);
+    async fn unlist(&self, server: usize) -> Result<u64, DeploymentError> {
+        let Deployment { gateway, pool, .. } = &self.deployment;
+        let all = pool.servers.addresses();
         let Some(&unlisted) = all.get(server) else { return Ok(0) };
-        unlist_endpoint(self.directory.path(), &all, unlisted)?;
+        unlist_endpoint(pool.directory(), &all, unlisted)?;
         sleep(LISTED_AFTER).await;
-        let before = self.envoy.access_log()?.len();
+        let before = gateway.access_log()?.len();
         sleep(FAULT_TIME).await;
-        let logged = self.envoy.access_log()?;
-        list_endpoints(self.directory.path(), &all)?;
+        let logged = gateway.access_log()?;
+        list_endpoints(pool.directory(), &all)?;
         let outside = logged.iter().skip(before).filter(|one| one.upstream == Some(unlisted));
         Ok(outside.count() as u64)
     }
@@ -150,7 +132,7 @@ impl ProcessEnvironment {
 
 impl FaultTarget for ProcessEnvironment {
     type Fault = ProcessFault;
-    type Error = ProcessesError;
+    type Error = DeploymentError;
 
     fn gateway(&self) -> Option<&GatewayTarget> {
         Some(&self.gateway)
@@ -158,44 +140,44 @@ impl FaultTarget for ProcessEnvironment {
 
     fn draw(&self, random: &mut fastrand::Rng) -> Vec<ProcessFault> {
         let mut faults = ProcessFault::each(random, self.count, SERVERS);
-        let are_linked = matches!(self.replicas, PickerReplicas::Linked { .. });
-        faults.retain(|fault| are_linked || !fault.needs_cluster());
+        faults.retain(|fault| self.is_convoy || !fault.needs_cluster());
         faults
     }
 
-    async fn cause(&mut self, fault: &ProcessFault) -> Result<FaultEffect, ProcessesError> {
+    async fn cause(&mut self, fault: &ProcessFault) -> Result<FaultEffect, DeploymentError> {
         let mut effect = FaultEffect::default();
         match *fault {
             ProcessFault::Kill(of) => effect = self.killed([of], |_| Ok(())).await?,
             ProcessFault::KillAll => effect = self.killed(0..self.count, |_| Ok(())).await?,
             ProcessFault::LoseDisk(of) => {
-                effect = self.killed([of], |replicas| replicas.wipe(of)).await?;
+                effect = self.killed([of], |cluster| cluster.wipe(of)).await?;
             }
-            ProcessFault::Restart(of) => self.restart(of).await?,
+            ProcessFault::Restart(of) => self.deployment.restart(of).await?,
             ProcessFault::RollOut => {
                 for of in 0..self.count {
-                    self.restart(of).await?;
+                    self.deployment.restart(of).await?;
                 }
-                effect.keeps_cache = matches!(self.replicas, PickerReplicas::Linked { .. });
+                effect.keeps_cache = self.is_convoy;
             }
             ProcessFault::Pause(of, time) => {
-                self.replicas.process(of)?.pause()?;
+                self.deployment.cluster.replica(of)?.process().pause()?;
                 sleep(time).await;
-                self.replicas.process(of)?.resume()?;
+                self.deployment.cluster.replica(of)?.process().resume()?;
             }
             ProcessFault::DeleteDisk(of) => {
-                let name = self.replicas.process(of)?.name().to_owned();
-                fs::remove_dir_all(self.directory.path().join(format!("{name}-data")))?;
+                let name = self.deployment.cluster.name(of);
+                fs::remove_dir_all(self.deployment.pool.directory().join(format!("{name}-data")))?;
                 // The replica looks for it every five seconds.
                 sleep(2 * FAULT_TIME).await;
             }
             ProcessFault::Isolate(of) => {
                 let sides = (0..self.count).map(|other| usize::from(other == of)).collect();
-                let condition = self.replicas.apart(sides)?;
+                let condition = LinkCondition::apart(&mut self.deployment.cluster, sides)?;
                 self.bad_links(None, condition).await;
             }
             ProcessFault::Partition => {
-                let condition = self.replicas.apart((0..self.count).collect())?;
+                let condition =
+                    LinkCondition::apart(&mut self.deployment.cluster, (0..self.count).collect())?;
                 self.bad_links(None, condition).await;
             }
             ProcessFault::SlowLinks(delay) => {
@@ -221,23 +203,25 @@ impl FaultTarget for ProcessEnvironment {
         Ok(effect)
     }
 
-    async fn agreed(&self) -> Result<bool, ProcessesError> {
-        self.replicas.agreed().await
+    async fn agreed(&self) -> Result<bool, DeploymentError> {
+        if self.is_convoy {
+            self.deployment.cluster.agreed().await?;
+        }
+        Ok(self.is_convoy)
     }
 
     fn violations(&mut self) -> Vec<String> {
         // Only Convoy promises not to do them, and only its logs can be read.
-        let PickerReplicas::Linked { cluster, .. } = &mut self.replicas else { return Vec::new() };
+        if !self.is_convoy {
+            return Vec::new();
+        }
+        let Deployment { cluster, pool, .. } = &mut self.deployment;
         let mut found = Vec::new();
         for of in 0..self.count {
-            found.extend(self.logs.violations(cluster.name(of), self.directory.path()));
+            found.extend(self.logs.violations(cluster.name(of), pool.directory()));
             let replica = cluster.replica(of).ok();
             found.extend(replica.and_then(|replica| violations::unhealthy(replica.process())));
         }
         found
     }
-}
-
-fn addresses(servers: &ModelServers) -> Vec<SocketAddr> {
-    servers.servers().iter().map(|server| server.address).collect()
 }

@@ -1,4 +1,4 @@
-//! A TCP proxy in front of one replica's port for the others. What passes it can be held up, delayed and damaged.
+//! A TCP proxy in front of each replica's port for the others. What passes it can be held up, delayed and damaged.
 
 use std::{
     io,
@@ -7,6 +7,10 @@ use std::{
     time::Duration,
 };
 
+use convoy_tests::{
+    cluster::{TestCluster, TestClusterError},
+    epp::EppLaunch,
+};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{
@@ -33,13 +37,57 @@ pub(super) enum LinkCondition {
     Damaged,
 }
 
+impl LinkCondition {
+    /// The network of `cluster` has fallen apart, and each replica is on one of `sides`.
+    pub(super) fn apart(
+        cluster: &mut TestCluster,
+        sides: Vec<usize>,
+    ) -> Result<Self, TestClusterError> {
+        let processes = (0..sides.len()).map(|of| cluster.replica(of).map(|it| it.process().id()));
+        let processes = processes.collect::<Result<_, _>>()?;
+        Ok(Self::Apart(Arc::new(PartitionSides { processes, sides })))
+    }
+}
+
+/// The proxy of each replica; none if replicas reach each other directly, or not at all.
+#[derive(Debug, Default)]
+pub(super) struct LinkProxies(Vec<LinkProxy>);
+
+impl LinkProxies {
+    /// Starts proxies, and changes `launches` so that replicas reach each other through them.
+    pub(super) async fn between(launches: &mut [EppLaunch]) -> io::Result<Self> {
+        let mut proxies = Vec::new();
+        for (position, launch) in launches.iter().enumerate() {
+            let listens =
+                launch.flags.iter().find_map(|flag| flag.strip_prefix("--cluster-listen="));
+            let address = listens.and_then(|address| address.parse().ok());
+            let address = address.ok_or_else(|| io::Error::other("a replica without peers"))?;
+            proxies.push(LinkProxy::start(position, address).await?);
+        }
+        let peers: Vec<_> = proxies.iter().map(|proxy| proxy.address.to_string()).collect();
+        for (launch, proxy) in launches.iter_mut().zip(&proxies) {
+            // Of a flag given twice the last counts.
+            launch.flags.push(format!("--cluster-peers={}", peers.join(",")));
+            launch.flags.push(format!("--cluster-advertise={}", proxy.address));
+        }
+        Ok(Self(proxies))
+    }
+
+    /// Changes the links to one replica, or to all.
+    pub(super) fn set(&self, to: Option<usize>, condition: &LinkCondition) {
+        for (_, proxy) in (0..).zip(&self.0).filter(|(of, _)| to.is_none_or(|to| to == *of)) {
+            proxy.condition.send_replace(condition.clone());
+        }
+    }
+}
+
 /// A network that has fallen apart.
 #[derive(Debug)]
 pub(super) struct PartitionSides {
     /// The process of each replica. A replica calls from any port, so this is how its calls are known.
-    pub(super) processes: Vec<u32>,
+    processes: Vec<u32>,
     /// The side of each replica.
-    pub(super) sides: Vec<usize>,
+    sides: Vec<usize>,
 }
 
 /// One connection.
@@ -53,15 +101,15 @@ struct LinkEnds {
 
 /// Forwards connections until it is dropped.
 #[derive(Debug)]
-pub(super) struct LinkProxy {
-    pub(super) address: SocketAddr,
+struct LinkProxy {
+    address: SocketAddr,
     condition: watch::Sender<LinkCondition>,
     _accepting: JoinSet<()>,
 }
 
 impl LinkProxy {
     /// Starts the proxy of the replica at a position, which listens at `replica`.
-    pub(super) async fn start(position: usize, replica: SocketAddr) -> io::Result<Self> {
+    async fn start(position: usize, replica: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
         let condition = watch::Sender::new(LinkCondition::Good);
@@ -69,15 +117,11 @@ impl LinkProxy {
         accepting.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((caller, _)) = listener.accept().await {
-                connections.spawn(forward(caller, (position, replica), conditions.clone()));
+                connections.spawn(forward(caller, position, replica, conditions.clone()));
                 while connections.try_join_next().is_some() {}
             }
         });
         Ok(Self { address, condition, _accepting: accepting })
-    }
-
-    pub(super) fn set(&self, condition: LinkCondition) {
-        self.condition.send_replace(condition);
     }
 }
 
@@ -92,7 +136,8 @@ impl LinkEnds {
 
 async fn forward(
     caller: TcpStream,
-    (position, replica): (usize, SocketAddr),
+    position: usize,
+    replica: SocketAddr,
     conditions: watch::Receiver<LinkCondition>,
 ) {
     let Ok(address) = caller.peer_addr() else { return };
@@ -101,14 +146,15 @@ async fn forward(
     let Ok(replica) = TcpStream::connect(replica).await else { return };
     let ((asked, answer), (answered, ask)) = (caller.into_split(), replica.into_split());
     tokio::select! {
-        () = copy((asked, ask), &ends, conditions.clone()) => {}
-        () = copy((answered, answer), &ends, conditions) => {}
+        () = copy(asked, ask, &ends, conditions.clone()) => {}
+        () = copy(answered, answer, &ends, conditions) => {}
     }
 }
 
 /// Copies bytes in one direction until either end closes.
 async fn copy(
-    (mut from, mut to): (OwnedReadHalf, OwnedWriteHalf),
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
     ends: &LinkEnds,
     mut conditions: watch::Receiver<LinkCondition>,
 ) {

@@ -4,10 +4,10 @@ mod stage;
 
 use std::{collections::BTreeSet, time::Duration};
 
+use convoy_tests::deployment::DeploymentError;
 use tokio::time::{Instant, sleep};
 
 use self::stage::{TroubleCause as Cause, TroubleStage};
-use super::ProcessesError;
 
 /// By then every replica has to name the cause in its first line.
 const NAMED_WITHIN: Duration = Duration::from_secs(30);
@@ -77,7 +77,7 @@ pub struct TroubleReport {
 
 impl StagedTrouble {
     /// Starts all processes, causes the trouble and watches. Without a cause it watches for `quiet_time`.
-    pub async fn run(self, quiet_time: Duration) -> Result<TroubleReport, ProcessesError> {
+    pub async fn run(self, quiet_time: Duration) -> Result<TroubleReport, DeploymentError> {
         let mut stage = TroubleStage::start(self.cause).await?;
         let load = stage.load();
         sleep(WELL_TIME).await;
@@ -102,7 +102,7 @@ impl StagedTrouble {
         }
         if self.cause.is_none() {
             let sent = load.stop().await;
-            let served = sent.iter().filter(|one| one.fault.is_none()).count();
+            let served = sent.iter().filter(|one| one.outcome.is_ok()).count();
             let said = format!(
                 "({} problems; {served} of {} requests served)",
                 report.wrong.len(),

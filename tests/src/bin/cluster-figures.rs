@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use convoy_tests::cluster::LinkState;
-use convoy_tests::demo::with_causes;
 use convoy_tests::envoy::Detection;
 use convoy_tests::figures::{
     BURST, CROWD, Caching, CachingSetup, CachingWorkload, ClusterLoad, Crowd, FigureError,
@@ -71,7 +70,7 @@ async fn main() -> ExitCode {
     match printed {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("cluster-figures: {}", with_causes(&error));
+            eprintln!("cluster-figures: {}", convoy_system::chain(&error));
             ExitCode::FAILURE
         }
     }
@@ -349,5 +348,5 @@ async fn print_sessions() -> Result<(), FigureError> {
 }
 
 fn say(line: &str) -> Result<(), FigureError> {
-    writeln!(io::stdout(), "{line}").map_err(FigureError::Files)
+    writeln!(io::stdout(), "{line}").map_err(FigureError::from)
 }

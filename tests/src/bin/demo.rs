@@ -21,19 +21,16 @@ struct DemoInvocation {
     seed: u64,
 }
 
-fn main() -> ExitCode {
+#[tokio::main]
+async fn main() -> ExitCode {
     let invocation = match read(std::env::args().skip(1)) {
         Ok(Some(invocation)) => invocation,
         Ok(None) => return say(HELP),
         Err(problem) => return fail(&problem),
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(&error.to_string()),
-    };
-    match runtime.block_on(run(&invocation)) {
+    match run(&invocation).await {
         Ok(code) => code,
-        Err(error) => fail(&demo::with_causes(&error)),
+        Err(error) => fail(&convoy_system::chain(&error)),
     }
 }
 
@@ -70,9 +67,8 @@ async fn run(invocation: &DemoInvocation) -> Result<ExitCode, DemoError> {
 }
 
 /// Reads the arguments; `None` for `--help`.
-fn read(arguments: impl Iterator<Item = String>) -> Result<Option<DemoInvocation>, String> {
+fn read(mut arguments: impl Iterator<Item = String>) -> Result<Option<DemoInvocation>, String> {
     let mut invocation = DemoInvocation { once: false, seed: 1 };
-    let mut arguments = arguments;
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--once" => invocation.once = true,

@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use convoy_tests::{
-    demo::with_causes,
-    picks::{PickClient, PickError},
-};
+use convoy_tests::picks::{PickClient, PickError};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -55,7 +52,7 @@ async fn main() -> ExitCode {
     match compare([*one, *other], endpoints).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("same-picks: {}", with_causes(&*error));
+            eprintln!("same-picks: {}", convoy_system::chain(&*error));
             ExitCode::FAILURE
         }
     }

@@ -85,6 +85,14 @@ pub fn target_directory() -> &'static Path {
     &LOCATION.target
 }
 
+/// Runs a tool to its end. Returns what it printed, standard error last; as the error if it failed.
+pub(crate) fn run(command: &mut Command) -> Result<String, String> {
+    let output = command.output().map_err(|error| error.to_string())?;
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    let printed = [text(&output.stdout), text(&output.stderr)].join("\n").trim().to_owned();
+    if output.status.success() { Ok(printed) } else { Err(printed) }
+}
+
 /// Builds `programs` of the workspace whose manifest is `manifest`, and returns cargo's messages.
 fn cargo_build(manifest: &Path, programs: &[&str]) -> Result<String, BuildError> {
     let cargo = env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from);

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::{env, fs, io};
 
-use super::{BuildError, cargo_build, executable, target_directory};
+use super::{BuildError, cargo_build, executable, run, target_directory};
 
 /// The commit that was released.
 const COMMIT: &str = "624f1f6ad636ffd53dd016269f07959d4f06a51f";
@@ -53,16 +53,9 @@ fn export(destination: &Path) -> Result<(), BuildError> {
     let (archive, source) = (scratch.path().join("source.tar"), scratch.path().join("source"));
     fs::create_dir(&source).map_err(failed)?;
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    let mut git = Command::new("git");
-    git.args(["-C", root, "archive", "--output"]).arg(&archive).arg(COMMIT);
-    let mut tar = Command::new("tar");
-    tar.arg("-xf").arg(&archive).arg("-C").arg(&source);
-    for mut command in [git, tar] {
-        let output = command.output().map_err(failed)?;
-        if !output.status.success() {
-            return Err(unreadable(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
-        }
-    }
+    run(Command::new("git").args(["-C", root, "archive", "--output"]).arg(&archive).arg(COMMIT))
+        .map_err(unreadable)?;
+    run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source)).map_err(unreadable)?;
     for file in ["Cargo.toml", "Cargo.lock"].map(|name| source.join(name)) {
         let text = fs::read_to_string(&file).map_err(failed)?;
         fs::write(&file, with_version(&text)).map_err(failed)?;

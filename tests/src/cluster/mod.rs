@@ -1,10 +1,11 @@
 //! Several pickers of one pool: `epp` processes with a data directory each, which share one index over mutual TLS.
 
 mod authority;
+mod other_picker;
 mod status;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fs, io};
@@ -15,8 +16,8 @@ pub use authority::Authority;
 pub(crate) use status::get_json;
 pub use status::{Agreement, ClusterReport};
 
-use crate::epp::{self, Epp, EppError};
-use crate::processes::{NeverHappened, eventually};
+use crate::epp::{Epp, EppLaunch};
+use crate::processes::{NeverHappened, ProcessStartError, eventually};
 
 /// How long replicas may take to agree. It takes seconds on an idle machine.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -54,15 +55,28 @@ pub struct TestCluster {
 
 #[derive(Debug)]
 struct ReplicaProcess {
-    launch: epp::EppLaunch,
-    /// The program to start; `None`: this version's `epp`.
-    binary: Option<PathBuf>,
+    launch: EppLaunch,
+    program: PickerProgram,
     running: Option<Epp>,
+}
+
+/// What a replica runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PickerProgram {
+    /// This version's `epp`.
+    Current,
+    /// Another `epp` of Convoy.
+    Convoy(PathBuf),
+    /// Any picker that starts with llm-d-router's flags.
+    Other(PathBuf),
 }
 
 /// A replica that got SIGTERM.
 #[derive(Debug)]
-pub struct StoppingReplica(Epp);
+pub struct StoppingReplica {
+    replica: Epp,
+    is_convoy: bool,
+}
 
 /// Why a test cluster failed.
 #[derive(Debug, thiserror::Error)]
@@ -73,8 +87,8 @@ pub enum TestClusterError {
     Certificates(#[from] rcgen::Error),
     #[error("no address of this machine is free")]
     Address(#[source] io::Error),
-    #[error("cannot start {name}")]
-    Start { name: String, source: EppError },
+    #[error(transparent)]
+    Start(#[from] ProcessStartError),
     #[error("replica {position} is not running")]
     Down { position: usize },
     #[error("cannot signal {name}")]
@@ -88,8 +102,13 @@ pub enum TestClusterError {
 }
 
 impl ClusterLaunch {
+    pub fn new(replicas: usize, links: LinkState, directory: &Path, flags: &[&str]) -> Self {
+        let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
+        Self { replicas, links, directory: directory.to_owned(), flags }
+    }
+
     /// How to start each replica.
-    pub fn each(&self) -> Result<Vec<epp::EppLaunch>, TestClusterError> {
+    pub fn each(&self) -> Result<Vec<EppLaunch>, TestClusterError> {
         let names: Vec<String> = (1..=self.replicas).map(|one| format!("epp-{one}")).collect();
         let links = match self.links {
             LinkState::Mutual => link(self, &names)?,
@@ -97,7 +116,7 @@ impl ClusterLaunch {
         };
         let each = names.into_iter().zip(links).map(|(name, links)| {
             let flags = self.flags.iter().cloned().chain(links).collect();
-            epp::EppLaunch { name, directory: self.directory.clone(), flags }
+            EppLaunch { name, directory: self.directory.clone(), flags }
         });
         Ok(each.collect())
     }
@@ -111,25 +130,34 @@ impl TestCluster {
         Ok(cluster)
     }
 
+    /// The same, and waits until replicas that are peers agree.
+    pub async fn start_agreed(launch: &ClusterLaunch) -> Result<Self, TestClusterError> {
+        let cluster = Self::start(launch).await?;
+        if launch.links == LinkState::Mutual {
+            cluster.agreed().await?;
+        }
+        Ok(cluster)
+    }
+
     /// Prepares replicas without starting any.
     pub fn stopped(launch: &ClusterLaunch) -> Result<Self, TestClusterError> {
         Ok(Self::of(launch.each()?))
     }
 
     /// Prepares these replicas without starting any.
-    pub fn of(launches: Vec<epp::EppLaunch>) -> Self {
-        let replica = |launch| ReplicaProcess { launch, binary: None, running: None };
+    pub fn of(launches: Vec<EppLaunch>) -> Self {
+        let replica =
+            |launch| ReplicaProcess { launch, program: PickerProgram::Current, running: None };
         Self { replicas: launches.into_iter().map(replica).collect() }
     }
 
-    /// Sets the program that a replica runs from its next start on; `None`: this version's `epp`.
-    pub fn set_binary(
+    /// Sets the program that a replica runs from its next start on.
+    pub fn set_program(
         &mut self,
         position: usize,
-        binary: Option<PathBuf>,
+        program: PickerProgram,
     ) -> Result<(), TestClusterError> {
-        let replica = self.replicas.get_mut(position).ok_or(TestClusterError::Down { position })?;
-        replica.binary = binary;
+        self.at(position)?.program = program;
         Ok(())
     }
 
@@ -141,8 +169,7 @@ impl TestCluster {
 
     /// Starts one replica.
     pub async fn start_replica(&mut self, position: usize) -> Result<(), TestClusterError> {
-        let replica = self.replicas.get_mut(position).ok_or(TestClusterError::Down { position })?;
-        replica.start().await
+        self.at(position)?.start().await
     }
 
     /// The running replicas, with their positions.
@@ -162,14 +189,12 @@ impl TestCluster {
 
     /// A running replica, to pause it or to measure it.
     pub fn replica(&mut self, position: usize) -> Result<&mut Epp, TestClusterError> {
-        let replica = self.replicas.get_mut(position).and_then(|one| one.running.as_mut());
-        replica.ok_or(TestClusterError::Down { position })
+        self.at(position)?.running.as_mut().ok_or(TestClusterError::Down { position })
     }
 
     /// Kills a replica (SIGKILL).
     pub fn kill(&mut self, position: usize) -> Result<(), TestClusterError> {
-        drop(self.take(position)?);
-        Ok(())
+        self.take(position).map(drop)
     }
 
     /// Sends SIGTERM to a replica, which is then no longer listed as running. [`StoppingReplica::ended`] waits for its
@@ -179,12 +204,16 @@ impl TestCluster {
         let process = replica.process();
         let name = process.name().to_owned();
         process.terminate().map_err(|source| TestClusterError::Signal { name, source })?;
-        Ok(StoppingReplica(replica))
+        let is_convoy = !matches!(self.at(position)?.program, PickerProgram::Other(_));
+        Ok(StoppingReplica { replica, is_convoy })
     }
 
     fn take(&mut self, position: usize) -> Result<Epp, TestClusterError> {
-        let replica = self.replicas.get_mut(position).and_then(|one| one.running.take());
-        replica.ok_or(TestClusterError::Down { position })
+        self.at(position)?.running.take().ok_or(TestClusterError::Down { position })
+    }
+
+    fn at(&mut self, position: usize) -> Result<&mut ReplicaProcess, TestClusterError> {
+        self.replicas.get_mut(position).ok_or(TestClusterError::Down { position })
     }
 
     /// Deletes the data directory of a replica that is not running.
@@ -221,62 +250,64 @@ impl TestCluster {
 
     /// Waits until a running replica is the leader, and returns its position.
     pub async fn leader(&self) -> Result<usize, TestClusterError> {
-        let mut reports = Vec::new();
-        let led = eventually("a leader", AGREEMENT_TIMEOUT, async || {
-            reports = self.statuses().await;
+        self.until("a leader", |reports| {
             let leads =
                 |one: &Option<ClusterReport>| one.as_ref().is_some_and(|one| one.role == "leader");
             let leader = reports.iter().position(leads)?;
             self.running().nth(leader).map(|(position, _)| position)
-        });
-        let led = led.await;
-        led.map_err(|source| TestClusterError::Disagree {
-            reports: format!("{reports:#?}"),
-            source,
         })
+        .await
     }
 
     /// Waits until all running replicas have applied the same position of one log, which holds all their sightings, and
     /// the number of voters is right. This never happens under load.
     pub async fn agreed(&self) -> Result<Agreement, TestClusterError> {
         let running = self.running().count();
-        let mut reports = Vec::new();
-        let agreed = eventually("replicas that agree", AGREEMENT_TIMEOUT, async || {
-            reports = self.statuses().await;
+        self.until("replicas that agree", |reports| {
             let mut agreements = reports.iter().map(|one| one.as_ref()?.agreement());
             let first = agreements.next()??;
             let is_whole = running < self.replicas.len() || first.voters.len() == voters(running);
             (is_whole && agreements.all(|one| one.as_ref() == Some(&first))).then_some(first)
-        });
-        let agreed = agreed.await;
-        agreed.map_err(|source| TestClusterError::Disagree {
-            reports: format!("{reports:#?}"),
-            source,
         })
+        .await
+    }
+
+    /// Waits until `find` finds something in the statuses of the running replicas.
+    async fn until<T>(
+        &self,
+        what: &str,
+        find: impl Fn(&[Option<ClusterReport>]) -> Option<T>,
+    ) -> Result<T, TestClusterError> {
+        let mut reports = Vec::new();
+        let found = eventually(what, AGREEMENT_TIMEOUT, async || {
+            reports = self.statuses().await;
+            find(&reports)
+        });
+        let (found, reports) = (found.await, format!("{reports:#?}"));
+        found.map_err(|source| TestClusterError::Disagree { reports, source })
     }
 }
 
 impl ReplicaProcess {
     async fn start(&mut self) -> Result<(), TestClusterError> {
-        let started = match &self.binary {
-            Some(binary) => Epp::start_binary(binary, &self.launch).await,
-            None => Epp::start(&self.launch).await,
-        };
-        let name = || self.launch.name.clone();
-        let started = started.map_err(|source| TestClusterError::Start { name: name(), source })?;
-        self.running = Some(started);
+        self.running = Some(match &self.program {
+            PickerProgram::Current => Epp::start(&self.launch).await?,
+            PickerProgram::Convoy(binary) => Epp::start_binary(binary, &self.launch).await?,
+            PickerProgram::Other(program) => other_picker::start(program, &self.launch).await?,
+        });
         Ok(())
     }
 }
 
 impl StoppingReplica {
-    /// Waits for its exit, which must be a success.
+    /// Waits for its exit. That of Convoy must be a success.
     pub async fn ended(mut self) -> Result<(), TestClusterError> {
-        let process = self.0.process();
-        let ended = process.exited(EXIT_TIMEOUT).await;
+        let process = self.replica.process();
+        let within = if self.is_convoy { EXIT_TIMEOUT } else { other_picker::EXIT_TIMEOUT };
+        let ended = process.exited(within).await;
         let (name, log) = (process.name().to_owned(), process.log_tail(20));
         match ended {
-            Ok(status) if status.success() => Ok(()),
+            Ok(status) if status.success() || !self.is_convoy => Ok(()),
             Ok(status) => Err(TestClusterError::Failed { name, status, log }),
             Err(source) => Err(TestClusterError::NotExited { name, log, source }),
         }

@@ -7,8 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
-use crate::body::ScriptedBody;
-use crate::client::{HttpConnection, Protocol};
+use crate::client;
 
 /// How long an answer may take. A paused replica never answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,14 +70,7 @@ pub struct Agreement {
 
 /// Reads `path` from the admin port `admin`; `None` if it does not answer, or not with such JSON.
 pub(crate) async fn get_json<T: DeserializeOwned>(admin: SocketAddr, path: &str) -> Option<T> {
-    let answer = async {
-        let mut connection = HttpConnection::open(admin, Protocol::Http1).await.ok()?;
-        let request = http::Request::get(path)
-            .header(http::header::HOST, admin.to_string())
-            .body(ScriptedBody::empty());
-        connection.send(request.ok()?).await.ok()?.whole().await.ok()
-    };
-    let answer = timeout(ANSWER_TIMEOUT, answer).await.ok()??;
+    let answer = timeout(ANSWER_TIMEOUT, client::get(admin, path)).await.ok()?.ok()?;
     serde_json::from_slice(&answer.body).ok()
 }
 

@@ -1,6 +1,63 @@
-//! Reads a model server's response: its text and its usage.
+//! Sends a request for text, and reads the model server's response: its text and its usage.
+
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::Deserialize;
+
+use crate::body::ScriptedBody;
+use crate::client::{self, ClientError, WholeResponse};
+use crate::model_server::SERVED_BY;
+
+/// A successful and complete response.
+#[derive(Debug)]
+pub struct CompleteAnswer {
+    /// The text of the first choice.
+    pub text: String,
+    usage: Option<AnswerUsage>,
+    pub response: WholeResponse,
+}
+
+/// Why a request for text failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("status {status}: {body}")]
+    Status { status: u16, body: String },
+    #[error("the response is incomplete")]
+    Incomplete,
+    #[error("the response does not say {0}")]
+    Missing(&'static str),
+}
+
+/// Sends `request` to a gateway or a model server, on a connection of its own.
+pub async fn ask(
+    address: SocketAddr,
+    request: http::Request<ScriptedBody>,
+) -> Result<CompleteAnswer, AskError> {
+    let response = client::send(address, request).await?;
+    if !response.status.is_success() {
+        let (status, body) = (response.status.as_u16(), response.text().trim().to_owned());
+        return Err(AskError::Status { status, body });
+    }
+    let answer = read_answer(&response.body).filter(|answer| answer.is_complete);
+    let ChatAnswer { text, usage, .. } = answer.ok_or(AskError::Incomplete)?;
+    Ok(CompleteAnswer { text, usage, response })
+}
+
+impl CompleteAnswer {
+    pub fn usage(&self) -> Result<AnswerUsage, AskError> {
+        self.usage.ok_or(AskError::Missing("how many tokens were cached"))
+    }
+
+    /// The address that a simulated server reports.
+    pub fn served_by(&self) -> Result<&str, AskError> {
+        self.response.header(SERVED_BY.as_str()).ok_or(AskError::Missing("who served it"))
+    }
+}
 
 /// A response, streamed or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

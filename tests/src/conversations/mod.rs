@@ -18,7 +18,7 @@ mod text;
 mod traffic;
 
 pub use agents::{Agents, agents};
-pub use answer::{AnswerUsage, ChatAnswer, read_answer};
+pub use answer::{AnswerUsage, AskError, ChatAnswer, CompleteAnswer, ask, read_answer};
 pub use bursts::{Bursts, bursts};
 pub use chats::{Chats, chats};
 pub use play::{Played, Reply, play};

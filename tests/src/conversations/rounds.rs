@@ -1,9 +1,13 @@
 //! Continues conversations round by round, and measures how much of them was cached.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::answer::AnswerUsage;
+use super::answer::AskError;
 use super::traffic::{ClientPlan, PendingRequest, RequestStyle, Traffic};
+
+/// How long a response may take.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Conversations that wait for their next round.
 #[derive(Debug)]
@@ -29,20 +33,19 @@ impl Rounds {
         Self { traffic: Traffic::new(model, plans, RequestStyle::Chat, false), known, number: 0 }
     }
 
-    /// Sends the next request of each conversation, one after the other. `ask` returns the response's text and usage.
-    pub async fn next<E>(
+    /// Sends the next request of each conversation, one after the other, to the gateway that `through` names.
+    pub async fn next(
         &mut self,
-        mut ask: impl AsyncFnMut(PendingRequest) -> Result<(String, AnswerUsage), E>,
-    ) -> Result<RoundResult, E> {
+        through: impl Fn(&PendingRequest) -> SocketAddr,
+    ) -> Result<RoundResult, AskError> {
         let mut round = RoundResult::default();
         self.number += 1;
         // A request that follows a response is due later than it, and so in the next round.
         let now = Duration::from_secs(1) * self.number;
         while let Some(request) = self.traffic.take_due(now) {
-            let id = request.id;
-            let known = self.known.get_mut(request.client);
-            let (answer, usage) = ask(request).await?;
-            self.traffic.answered(id, &answer, now);
+            let answer = request.ask(through(&request), ANSWER_TIMEOUT).await?;
+            self.traffic.answered(request.id, &answer.text, now);
+            let (usage, known) = (answer.usage()?, self.known.get_mut(request.client));
             let known = known.map_or(0, |known| std::mem::replace(known, usage.prompt));
             round.known += known;
             round.found += usage.cached.min(known);

@@ -2,13 +2,17 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::answer::{AskError, CompleteAnswer, ask};
 use super::text::Text;
+use crate::body::ScriptedBody;
+use crate::client;
 
 /// The requests of one client: the first ones, each with those that follow it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +75,15 @@ pub struct PendingRequest {
     pub path: &'static str,
     /// A JSON document.
     pub body: Bytes,
+}
+
+impl PendingRequest {
+    /// Sends it, and waits for the response at most `within`.
+    pub async fn ask(&self, to: SocketAddr, within: Duration) -> Result<CompleteAnswer, AskError> {
+        let request = client::post(self.path, ScriptedBody::whole(self.body.clone()));
+        let answer = tokio::time::timeout(within, ask(to, request)).await;
+        answer.unwrap_or(Err(AskError::Timeout(within)))
+    }
 }
 
 /// A conversation as a list, the last message first. Requests that continue it share it.

@@ -8,7 +8,7 @@ use super::outcome::{AnsweredRequest, FailedRequest};
 
 /// The requests of one way of routing.
 #[derive(Clone, Debug, Default)]
-pub struct RoutingTally {
+pub(super) struct RoutingTally {
     prompt_tokens: u64,
     cached_tokens: u64,
     first_tokens: Vec<Duration>,
@@ -19,7 +19,7 @@ pub struct RoutingTally {
 
 impl RoutingTally {
     /// Counts one request.
-    pub fn note(&mut self, outcome: &Result<AnsweredRequest, FailedRequest>) {
+    pub(super) fn note(&mut self, outcome: &Result<AnsweredRequest, FailedRequest>) {
         match outcome {
             Ok(served) => {
                 self.prompt_tokens += served.prompt_tokens;
@@ -32,23 +32,23 @@ impl RoutingTally {
     }
 
     /// Counts requests that were not sent because the request that they continue failed.
-    pub fn note_never_sent(&mut self, count: usize) {
+    pub(super) fn note_never_sent(&mut self, count: usize) {
         self.never_sent += count;
     }
 
     /// The number of ended requests.
-    pub fn requests(&self) -> usize {
+    pub(super) fn requests(&self) -> usize {
         self.first_tokens.len() + self.failures.len()
     }
 
     /// The share of prompt tokens, in percent, that servers had cached; `None` without requests.
-    pub fn hit_percent(&self) -> Option<u64> {
+    pub(super) fn hit_percent(&self) -> Option<u64> {
         (100 * self.cached_tokens).checked_div(self.prompt_tokens)
     }
 
     /// A percentile of the time to first token: the smallest measured value that `percent` of the requests did not
     /// exceed.
-    pub fn first_token(&self, percent: usize) -> Option<Duration> {
+    pub(super) fn first_token(&self, percent: usize) -> Option<Duration> {
         let mut sorted = self.first_tokens.clone();
         sorted.sort_unstable();
         let rank = (percent * sorted.len()).div_ceil(100).max(1);
@@ -71,11 +71,11 @@ impl RoutingTally {
 
 /// A table of tallies with their names. The first should be the best.
 #[derive(Clone, Copy, Debug)]
-pub struct Comparison<'a>(pub &'a [(&'a str, &'a RoutingTally)]);
+pub(super) struct Comparison<'a>(pub &'a [(&'a str, &'a RoutingTally)]);
 
 impl Comparison<'_> {
     /// What is wrong with the runs, if anything.
-    pub fn problems(&self) -> Vec<String> {
+    pub(super) fn problems(&self) -> Vec<String> {
         let mut problems: Vec<_> =
             self.0.iter().flat_map(|(name, tally)| tally.problems(name)).collect();
         if let Some(((best, tally), others)) = self.0.split_first() {
@@ -120,7 +120,7 @@ impl fmt::Display for Comparison<'_> {
 }
 
 /// A duration in whole milliseconds.
-pub fn milliseconds(time: Duration) -> String {
+pub(super) fn milliseconds(time: Duration) -> String {
     format!("{} ms", time.as_millis())
 }
 

@@ -2,35 +2,30 @@
 //! chats with an index per picker, and with round robin.
 
 mod comparison;
-mod control;
 mod environment;
 mod failover;
 mod outcome;
-mod phases;
 mod reason;
 mod run;
 mod screen;
 mod traffic;
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::io::{self, Write};
 
-pub use comparison::{Comparison, RoutingTally, milliseconds};
-pub use environment::{DemoEnvironment, DemoSetupError};
-pub use outcome::{AnsweredRequest, FailedRequest};
-pub use phases::{FailoverEvent, Phases};
-pub use reason::{RoutingReason, ServedPrompts};
-pub use screen::{Screen, ScreenStyle};
+pub use environment::DemoEnvironment;
+pub use screen::Screen;
 
-use environment::{DemoSetupStep, MODEL};
+use crate::deployment::{Deployment, DeploymentError};
+use comparison::Comparison;
+use environment::MODEL;
 use run::{Detail, RunParts, run};
 
 /// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
     #[error("the demo cannot continue")]
-    Setup(#[from] DemoSetupError),
+    Setup(#[from] DeploymentError),
     #[error("cannot write the demo's output")]
     Screen(#[from] io::Error),
 }
@@ -45,26 +40,19 @@ pub struct FinishedDemo {
 
 /// Runs the demo with the chats of `seed`, and writes to `screen`.
 pub async fn show<W: Write>(screen: &mut Screen<W>, seed: u64) -> Result<FinishedDemo, DemoError> {
-    let mut written = Ok(());
-    let environment = DemoEnvironment::start(|step: DemoSetupStep| {
-        if written.is_ok() {
-            written = screen.line(&screen.faint(&format!("{step} ...")));
-        }
-    });
-    let mut environment = environment.await?;
-    written?;
+    let mut environment = DemoEnvironment::start(screen).await?;
     for line in environment.addresses() {
-        screen.line(&screen.faint(&line))?;
+        screen.note(&line)?;
     }
     let plans = traffic::draw(seed);
 
     screen.title(
         "Envoy asks one of three pickers where to send each request; they share one index",
     )?;
-    screen.line(&screen.faint(SCORES))?;
-    let (gateway, servers) = (&environment.gateway, &environment.servers);
+    screen.note(SCORES)?;
+    let Deployment { gateway, cluster, pool } = &mut environment.deployment;
+    let (gateway, servers) = (&*gateway, &pool.servers.addresses());
     let parts = RunParts { gateway, servers, plans: &plans, detail: Detail::Requests };
-    let cluster = &mut environment.cluster;
     let one = run(screen, parts, async |control| {
         failover::kill_and_restart_leader(cluster, gateway, control).await
     })
@@ -76,15 +64,16 @@ pub async fn show<W: Write>(screen: &mut Screen<W>, seed: u64) -> Result<Finishe
     }
 
     screen.title("The same chats, servers empty again, three pickers with an index each")?;
-    environment.restart_servers().await?;
+    environment.deployment.pool.restart_servers().await?;
     let separate = environment.start_separate().await?;
-    let parts = RunParts { detail: Detail::Progress, ..parts };
+    let gateway = &environment.deployment.gateway;
+    let parts = RunParts { gateway, servers, plans: &plans, detail: Detail::Progress };
     let three = run(screen, parts, async |_| Ok(())).await?;
     drop(separate);
-    environment.publish().await?;
+    environment.deployment.publish().await?;
 
     screen.title("The same chats, servers empty again, round robin")?;
-    environment.restart_servers().await?;
+    environment.deployment.pool.restart_servers().await?;
     let parts = RunParts { gateway: &environment.round_robin, ..parts };
     let none = run(screen, parts, async |_| Ok(())).await?;
 
@@ -108,8 +97,8 @@ const SCORES: &str = "  score: 3 x the share of the prompt that the picker belie
                       shorter queue, 2 x the emptier KV cache";
 
 /// The requests that Envoy sent elsewhere than picked.
-fn gateway_problems(environment: &DemoEnvironment) -> Result<BTreeSet<String>, DemoSetupError> {
-    let entries = environment.gateway.access_log()?.into_iter();
+fn gateway_problems(environment: &DemoEnvironment) -> Result<BTreeSet<String>, DeploymentError> {
+    let entries = environment.deployment.gateway.access_log()?.into_iter();
     let misrouted = entries.filter(|entry| entry.code == 200 && entry.picked != entry.served);
     let name = |server: Option<String>| server.unwrap_or_else(|| "nobody".to_owned());
     let problem = |entry: crate::envoy::AccessLogEntry| {
@@ -120,13 +109,14 @@ fn gateway_problems(environment: &DemoEnvironment) -> Result<BTreeSet<String>, D
 
 /// What the user can do with the processes that are still running.
 pub fn next_steps(environment: &DemoEnvironment) -> Vec<String> {
-    let address = environment.gateway.address();
+    let address = environment.deployment.gateway.address();
     let ask = format!(
         "  curl -i http://{address}/v1/chat/completions -H 'content-type: application/json' -d \
          '{{\"model\": \"{MODEL}\", \"max_tokens\": 16, \"messages\": [{{\"role\": \"user\", \
          \"content\": \"Which server are you?\"}}]}}'"
     );
-    let dashboards = environment.cluster.running().filter_map(|(_, replica)| replica.ports().admin);
+    let dashboards =
+        environment.deployment.cluster.running().filter_map(|(_, replica)| replica.ports().admin);
     let dashboards: Vec<_> = dashboards.map(|admin| format!("http://{admin}/")).collect();
     vec![
         "Everything stays up until Ctrl-C. Send a request of your own:".to_owned(),
@@ -136,16 +126,4 @@ pub fn next_steps(environment: &DemoEnvironment) -> Vec<String> {
         format!("The dashboards of the pickers: {}", dashboards.join(" ")),
         String::new(),
     ]
-}
-
-/// An error and its causes, in one line.
-pub fn with_causes(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        cause = error.source();
-    }
-    text
 }

@@ -5,30 +5,30 @@ use std::time::Duration;
 
 /// A request that was answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AnsweredRequest {
+pub(super) struct AnsweredRequest {
     /// The number of the chat, from 0.
-    pub chat: usize,
+    pub(super) chat: usize,
     /// The number of the turn in its chat, from 0.
-    pub turn: usize,
-    /// The number of the chat's system prompt, from 0.
-    pub system: usize,
+    pub(super) turn: usize,
+    /// The number of the first chat with the same system prompt.
+    pub(super) system: usize,
     /// The address that the server reported.
-    pub by: String,
-    pub prompt_tokens: u64,
-    pub cached_tokens: u64,
+    pub(super) by: String,
+    pub(super) prompt_tokens: u64,
+    pub(super) cached_tokens: u64,
     /// The id that Envoy gave the request.
-    pub request_id: String,
+    pub(super) request_id: String,
     /// From sending the request to the first byte of the response's body.
-    pub first_token: Duration,
+    pub(super) first_token: Duration,
     /// The number of failed attempts before.
-    pub failed_before: usize,
+    pub(super) failed_before: usize,
 }
 
 /// A request that failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FailedRequest {
-    pub what: String,
-    pub why: String,
+pub(super) struct FailedRequest {
+    pub(super) what: String,
+    pub(super) why: String,
 }
 
 impl fmt::Display for FailedRequest {

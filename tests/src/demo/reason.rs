@@ -8,7 +8,7 @@ use super::outcome::AnsweredRequest;
 /// What the request's server and the others had cached of it. The server reports how much was cached; earlier requests
 /// tell which part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoutingReason {
+pub(super) enum RoutingReason {
     /// The server has cached the earlier turns.
     Continues,
     /// The server has cached the beginning of the earlier turns, and evicted the rest.
@@ -51,7 +51,7 @@ pub(super) fn scored(scores: &BTreeMap<String, f64>, chosen: &str) -> Option<Str
 
 /// The chats and system prompts that each server has served.
 #[derive(Debug, Default)]
-pub struct ServedPrompts {
+pub(super) struct ServedPrompts {
     /// Servers by chat, with the tokens of its last prompt there.
     chats: BTreeMap<usize, BTreeMap<String, u64>>,
     /// Servers by system prompt.
@@ -60,7 +60,7 @@ pub struct ServedPrompts {
 
 impl ServedPrompts {
     /// Records a request, and returns what its server had cached of it.
-    pub fn note(&mut self, served: &AnsweredRequest) -> RoutingReason {
+    pub(super) fn note(&mut self, served: &AnsweredRequest) -> RoutingReason {
         let chat = self.chats.entry(served.chat).or_default();
         let system = self.systems.entry(served.system).or_default();
         let (was_there, is_new) = (chat.get(&served.by).copied(), chat.is_empty());

@@ -1,24 +1,25 @@
 //! One run of the chats: sends all requests, and shows each when it ends.
 
 use std::io::Write;
+use std::net::SocketAddr;
 
 use tokio::sync::{mpsc, watch};
 
-use super::control::{RunControl, RunNotice};
+use super::comparison::{RoutingTally, milliseconds};
+use super::failover::{Phases, RunControl, RunNotice};
 use super::outcome::{AnsweredRequest, RequestReport};
-use super::phases::Phases;
 use super::reason::{self, RoutingReason, ServedPrompts};
 use super::screen::Screen;
-use super::{DemoError, DemoSetupError, RoutingTally, milliseconds, traffic};
+use super::{DemoError, traffic};
 use crate::conversations::ClientPlan;
+use crate::deployment::DeploymentError;
 use crate::envoy::Envoy;
-use crate::model_server::ModelServers;
 
 /// The inputs of a run.
 #[derive(Clone, Copy)]
 pub(super) struct RunParts<'a> {
     pub(super) gateway: &'a Envoy,
-    pub(super) servers: &'a ModelServers,
+    pub(super) servers: &'a [SocketAddr],
     pub(super) plans: &'a [ClientPlan],
     pub(super) detail: Detail,
 }
@@ -36,7 +37,7 @@ pub(super) enum Detail {
 pub(super) async fn run<W: Write>(
     screen: &mut Screen<W>,
     parts: RunParts<'_>,
-    incident: impl AsyncFnOnce(RunControl) -> Result<(), DemoSetupError>,
+    incident: impl AsyncFnOnce(RunControl) -> Result<(), DeploymentError>,
 ) -> Result<Phases, DemoError> {
     let requests = parts.plans.iter().map(ClientPlan::requests).sum();
     let (notices, mut received) = mpsc::unbounded_channel();
@@ -83,7 +84,7 @@ async fn line<W: Write>(
     parts: &RunParts<'_>,
     report: &RequestReport,
     served_prompts: &mut ServedPrompts,
-) -> Result<Option<String>, DemoSetupError> {
+) -> Result<Option<String>, DeploymentError> {
     let served = match (report, parts.detail) {
         (Err(failure), _) => return Ok(Some(screen.error_text(&format!("  {failure}")))),
         (Ok(_), Detail::Progress) => return Ok(None),
@@ -91,9 +92,7 @@ async fn line<W: Write>(
     };
     let why = why(parts.gateway, served, served_prompts.note(served)).await?;
     let turn = format!("chat {:>2}, turn {}", served.chat + 1, served.turn + 1);
-    let servers = parts.servers.servers().iter();
-    let mut addresses = servers.map(|server| server.address.to_string());
-    let by = match addresses.position(|address| address == served.by) {
+    let by = match parts.servers.iter().position(|address| address.to_string() == served.by) {
         Some(position) => screen.server(position, &format!("server-{}", position + 1)),
         None => screen.error_text(&format!("an unknown server ({})", served.by)),
     };
@@ -108,7 +107,7 @@ async fn why(
     gateway: &Envoy,
     served: &AnsweredRequest,
     reason: RoutingReason,
-) -> Result<String, DemoSetupError> {
+) -> Result<String, DeploymentError> {
     let entry = gateway.logged_request(&served.request_id).await?;
     let scored = entry.scores.and_then(|scores| reason::scored(&scores, &served.by));
     Ok(scored.map_or_else(|| reason.to_string(), |scored| format!("{reason}; {scored}")))

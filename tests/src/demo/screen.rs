@@ -15,7 +15,7 @@ pub struct Screen<W> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScreenStyle {
+enum ScreenStyle {
     Terminal,
     Plain,
 }
@@ -30,7 +30,7 @@ impl Screen<io::Stdout> {
 }
 
 impl<W: Write> Screen<W> {
-    pub fn new(out: W, style: ScreenStyle) -> Self {
+    fn new(out: W, style: ScreenStyle) -> Self {
         Self { out, style, live: false }
     }
 
@@ -39,6 +39,11 @@ impl<W: Write> Screen<W> {
         self.clear()?;
         writeln!(self.out, "{text}")?;
         self.out.flush()
+    }
+
+    /// Writes a faint line.
+    pub fn note(&mut self, text: &str) -> io::Result<()> {
+        self.line(&self.faint(text))
     }
 
     /// Writes a heading: an empty line, and a bold one.

@@ -12,7 +12,7 @@ use super::admin::{Admin, AdminError};
 use super::bootstrap::{Bootstrap, EnvoyFiles, MODEL_SERVER_CLUSTER, PICKER_CLUSTER};
 use super::endpoints::{self, EnvoyEndpoint};
 use super::fetch::{self, EnvoyFetchError};
-use crate::processes::{self, ChildProcess, NeverHappened, eventually};
+use crate::processes::{ChildProcess, NeverHappened, ProcessStartError, eventually};
 use crate::scratch::ScratchDirectory;
 
 /// How long Envoy may take to start, and to apply a change. Either takes well under a second on an idle machine.
@@ -33,27 +33,25 @@ pub struct Envoy {
 #[derive(Debug, thiserror::Error)]
 pub enum EnvoyError {
     #[error("there is no Envoy binary")]
-    Fetch(#[source] EnvoyFetchError),
+    Fetch(#[from] EnvoyFetchError),
     #[error("cannot write Envoy's files in {directory}")]
     Files { directory: PathBuf, source: io::Error },
-    #[error("cannot start Envoy")]
-    Start(#[source] processes::ProcessStartError),
-    #[error("Envoy exited during its start; the end of its log:\n{log}")]
-    Ended { log: String },
-    #[error("Envoy did not become ready; the end of its log:\n{log}")]
-    NotReady { log: String, source: NeverHappened },
+    #[error(transparent)]
+    Start(#[from] ProcessStartError),
     #[error("Envoy did not answer")]
     Admin(#[source] AdminError),
     #[error("Envoy did not apply the endpoints of {cluster}")]
     NotApplied { cluster: &'static str, source: NeverHappened },
     #[error("Envoy's access log is not as expected")]
     AccessLog { source: io::Error },
+    #[error("Envoy did not log a request")]
+    NotLogged(#[source] NeverHappened),
 }
 
 impl Envoy {
     /// Starts Envoy with `bootstrap` and no endpoints, and waits until it accepts requests.
     pub async fn start(bootstrap: Bootstrap) -> Result<Self, EnvoyError> {
-        let binary = fetch::binary().map_err(EnvoyError::Fetch)?;
+        let binary = fetch::binary()?;
         let scratch = ScratchDirectory::new("envoy").map_err(|source| EnvoyError::Files {
             directory: PathBuf::from("target/tmp"),
             source,
@@ -65,13 +63,21 @@ impl Envoy {
             .map_err(|source| EnvoyError::Files { directory: directory.clone(), source })?;
         let admin_address = directory.join("admin-address");
         let command = command(binary, &configuration, &admin_address);
-        let mut process =
-            ChildProcess::start("envoy", command, &directory).map_err(EnvoyError::Start)?;
-        match reached(&mut process, &admin_address).await {
-            Ok(Some((admin, address))) => Ok(Self { process, admin, address, files, scratch }),
-            Ok(None) => Err(EnvoyError::Ended { log: process.log_tail(20) }),
-            Err(source) => Err(EnvoyError::NotReady { log: process.log_tail(20), source }),
-        }
+        let mut process = ChildProcess::start("envoy", command, &directory)?;
+        let ready = process.ready(ENVOY_TIMEOUT, async |_| reached(&admin_address).await);
+        let (admin, address) = ready.await?;
+        Ok(Self { process, admin, address, files, scratch })
+    }
+
+    /// The same with `servers` as its healthy model servers.
+    pub async fn in_front_of(
+        servers: &[SocketAddr],
+        bootstrap: Bootstrap,
+    ) -> Result<Self, EnvoyError> {
+        let envoy = Self::start(bootstrap).await?;
+        let servers: Vec<_> = servers.iter().copied().map(EnvoyEndpoint::healthy).collect();
+        envoy.set_model_servers(&servers).await?;
+        Ok(envoy)
     }
 
     /// The address for requests: HTTP/1.1, or HTTP/2 with prior knowledge.
@@ -108,27 +114,24 @@ impl Envoy {
 
     /// Waits until at least `count` requests are in the access log.
     pub async fn logged(&self, count: usize) -> Result<Vec<AccessLogEntry>, EnvoyError> {
-        let enough = async || match self.access_log() {
-            Ok(entries) if entries.len() < count => None,
-            Ok(entries) => Some(Ok(entries)),
-            Err(error) => Some(Err(error)),
-        };
         let what = format!("{count} lines in the access log");
-        eventually(&what, ENVOY_TIMEOUT, enough).await.map_err(missing_entry)?
+        self.in_log(&what, |entries| (count <= entries.len()).then_some(entries)).await
     }
 
     /// Waits until the request with the id `request_id` is in the access log.
     pub async fn logged_request(&self, request_id: &str) -> Result<AccessLogEntry, EnvoyError> {
-        let found = async || {
-            let entries = match self.access_log() {
-                Ok(entries) => entries,
-                Err(error) => return Some(Err(error)),
-            };
-            let mut entries = entries.into_iter();
-            entries.find(|entry| entry.request_id.as_deref() == Some(request_id)).map(Ok)
-        };
         let what = format!("request {request_id} in the access log");
-        eventually(&what, ENVOY_TIMEOUT, found).await.map_err(missing_entry)?
+        let is_it = |entry: &AccessLogEntry| entry.request_id.as_deref() == Some(request_id);
+        self.in_log(&what, |entries| entries.into_iter().find(is_it)).await
+    }
+
+    async fn in_log<T>(
+        &self,
+        what: &str,
+        find: impl Fn(Vec<AccessLogEntry>) -> Option<T>,
+    ) -> Result<T, EnvoyError> {
+        let found = async || self.access_log().map(&find).transpose();
+        eventually(what, ENVOY_TIMEOUT, found).await.map_err(EnvoyError::NotLogged)?
     }
 
     /// Counters and gauges whose names start with `prefix`, such as `cluster.` and a cluster's name.
@@ -153,18 +156,13 @@ impl Envoy {
         wanted.sort();
         wanted.dedup();
         let applied = async || {
-            let known = self.admin.endpoints(cluster).await.ok()?;
+            let known = self.admin.endpoints(cluster).await?;
             (known == wanted).then_some(())
         };
         eventually("Envoy's endpoints", ENVOY_TIMEOUT, applied)
             .await
             .map_err(|source| EnvoyError::NotApplied { cluster, source })
     }
-}
-
-/// An expected entry did not appear in the access log.
-fn missing_entry(never: NeverHappened) -> EnvoyError {
-    EnvoyError::AccessLog { source: io::Error::new(io::ErrorKind::TimedOut, never) }
 }
 
 fn write_files(bootstrap: Bootstrap, files: &EnvoyFiles, configuration: &Path) -> io::Result<()> {
@@ -188,22 +186,8 @@ fn command(binary: PathBuf, configuration: &Path, admin: &Path) -> Command {
     command
 }
 
-/// Waits until Envoy has written its admin address and is ready. `None` if it exited.
-async fn reached(
-    process: &mut ChildProcess,
-    admin_address: &Path,
-) -> Result<Option<(Admin, SocketAddr)>, NeverHappened> {
-    eventually("Envoy's readiness", ENVOY_TIMEOUT, async || {
-        if process.exit_status().is_ok_and(|status| status.is_some()) {
-            return Some(None);
-        }
-        let address = fs::read_to_string(admin_address).ok()?.trim().parse().ok()?;
-        let admin = Admin { address };
-        if !admin.ready().await {
-            return None;
-        }
-        let listener = admin.listener().await.ok().flatten()?;
-        Some(Some((admin, listener)))
-    })
-    .await
+/// The admin interface and the listener's address, once Envoy has written the former's to a file and is ready.
+async fn reached(admin_address: &Path) -> Option<(Admin, SocketAddr)> {
+    let admin = Admin { address: fs::read_to_string(admin_address).ok()?.trim().parse().ok()? };
+    if admin.ready().await { Some((admin, admin.listener().await?)) } else { None }
 }

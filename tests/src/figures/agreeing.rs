@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use super::{FigureError, used, visibility::known_share};
 use crate::binaries;
-use crate::cluster::{ClusterLaunch, LinkState, TestCluster};
-use crate::epp::{list_endpoints, metric_quantile};
-use crate::model_server::ModelServers;
-use crate::processes::ChildProcess;
-use crate::scratch::ScratchDirectory;
+use crate::cluster::{LinkState, TestCluster};
+use crate::deployment::TestPool;
+use crate::epp::metric_quantile;
+use crate::processes::{ChildProcess, ProcessStartError};
 
-const REPLICAS: u32 = 3;
+const REPLICAS: u8 = 3;
 
 /// The same number as in the figures of one replica.
 const SERVERS: usize = 16;
@@ -50,27 +49,17 @@ const LOAD_MARGIN: Duration = Duration::from_secs(1);
 
 /// Measures three replicas under `load`.
 pub async fn agreeing(links: LinkState, load: ClusterLoad) -> Result<Agreeing, FigureError> {
-    let scratch = ScratchDirectory::new("figures")?;
-    let listen = ["--listen=127.0.0.1:0"; SERVERS];
-    let servers = ModelServers::start(&binaries::model_server()?, listen, scratch.path()).await?;
-    let addresses: Vec<SocketAddr> = servers.servers().iter().map(|one| one.address).collect();
-    list_endpoints(scratch.path(), &addresses)?;
-    let directory = scratch.path().to_owned();
-    let flags = vec!["--secure-serving=false".to_owned()];
-    let replicas = usize::try_from(REPLICAS).unwrap_or(usize::MAX);
-    let launch = ClusterLaunch { replicas, links, directory, flags };
-    let mut cluster = TestCluster::start(&launch).await?;
-    if links == LinkState::Mutual {
-        cluster.agreed().await?;
-    }
+    let pool = TestPool::start("figures", SERVERS, &[]).await?;
+    let launch = pool.launch(REPLICAS.into(), links, &["--secure-serving=false"]);
+    let mut cluster = TestCluster::start_agreed(&launch).await?;
     // The load starts before the measured time.
     let beyond = if links == LinkState::Mutual { PROBE_TIME } else { LOAD_MARGIN };
     let mut loads = Vec::new();
-    for (position, picker) in cluster.pickers().into_iter().enumerate() {
+    for (position, picker) in (0..).zip(cluster.pickers()) {
         let name = format!("load-{position}");
         let lasts = WARM_UP + load.lasts + beyond;
-        let command = load.on(picker, u64::try_from(position).unwrap_or(0), lasts)?;
-        loads.push(ChildProcess::start(&name, command, scratch.path())?);
+        let command = load.on(picker, position, lasts)?;
+        loads.push(ChildProcess::start(&name, command, pool.directory())?);
     }
     tokio::time::sleep(WARM_UP).await;
     let pages_before = pages(&cluster).await;
@@ -92,7 +81,7 @@ pub async fn agreeing(links: LinkState, load: ClusterLoad) -> Result<Agreeing, F
         }
     }
     let replicated = "convoy_sighting_replicated_seconds";
-    found.replicated_p99_s = metric_quantile((&pages_before, &pages_after), replicated, 0.99);
+    found.replicated_p99_s = metric_quantile(&pages_before, &pages_after, replicated, 0.99);
     Ok(found)
 }
 
@@ -109,7 +98,12 @@ const WARM_UP: Duration = Duration::from_secs(3);
 
 impl ClusterLoad {
     /// The share of one replica.
-    fn on(self, picker: SocketAddr, seed: u64, lasts: Duration) -> Result<Command, FigureError> {
+    fn on(
+        self,
+        picker: SocketAddr,
+        seed: u64,
+        lasts: Duration,
+    ) -> Result<Command, ProcessStartError> {
         let mut command = Command::new(binaries::eppctl()?);
         let rate = f64::from(self.requests_per_second) / f64::from(REPLICAS);
         command.args(["bench", "--plaintext", "--output-tokens=1", "--warm-up=0s"]);

@@ -2,27 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::FigureError;
-use crate::binaries;
-use crate::body::ScriptedBody;
-use crate::client::{HttpConnection, Protocol};
-use crate::cluster::{ClusterLaunch, LinkState, TestCluster};
+use super::{FigureError, MODEL, SERVERS};
+use crate::cluster::{LinkState, TestCluster};
 use crate::conversations::{
-    Agents, AnswerUsage, Bursts, Chats, ClientPlan, PendingRequest, Reply, RequestStyle, Traffic,
-    agents, bursts, chats, play, read_answer,
+    Agents, Bursts, Chats, ClientPlan, PendingRequest, Reply, RequestStyle, Traffic, agents,
+    bursts, chats, play,
 };
-use crate::envoy::{Bootstrap, Envoy, EnvoyEndpoint};
-use crate::epp::list_endpoints;
-use crate::model_server::{ControlCommand, ModelServers, SERVED_BY};
-use crate::scratch::ScratchDirectory;
-
-/// How many model servers there are.
-const SERVERS: usize = 8;
+use crate::deployment::{Deployment, TestPool};
+use crate::envoy::Bootstrap;
 
 /// Caches that hold a part of the traffic, as in production, and responses that take milliseconds.
 const SERVER_FLAGS: [&str; 4] = [
@@ -34,8 +25,6 @@ const SERVER_FLAGS: [&str; 4] = [
 
 /// What is claimed of caches of which half is not there.
 const CLAIMED_TWICE: &str = "--claimed-gpu-blocks=16001";
-
-const MODEL: &str = "sim/llama";
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -112,34 +101,21 @@ pub async fn caching(
     workloads: &[CachingWorkload],
     seed: u64,
 ) -> Result<Vec<Caching>, FigureError> {
-    let scratch = ScratchDirectory::new("figures")?;
-    let listen = ["--listen=127.0.0.1:0"; SERVERS];
     let CachingSetup { replicas, links, keeps_half, observes } = setup;
-    let claims = keeps_half.then_some(&CLAIMED_TWICE);
-    let flags = listen.iter().chain(&SERVER_FLAGS).chain(claims);
-    let servers = ModelServers::start(&binaries::model_server()?, flags, scratch.path()).await?;
-    let addresses: Vec<SocketAddr> = servers.servers().iter().map(|one| one.address).collect();
-    list_endpoints(scratch.path(), &addresses)?;
-    let directory = scratch.path().to_owned();
-    let unobserved = (!observes).then(|| "--response-observation=off".to_owned());
-    let flags = unobserved.into_iter().collect();
-    let cluster = TestCluster::start(&ClusterLaunch { replicas, links, directory, flags }).await?;
-    if links == LinkState::Mutual {
-        cluster.agreed().await?;
-    }
-    let gateway = Envoy::start(Bootstrap::default()).await?;
-    let endpoints: Vec<_> = addresses.iter().copied().map(EnvoyEndpoint::healthy).collect();
-    gateway.set_model_servers(&endpoints).await?;
-    gateway.set_pickers(&cluster.pickers()).await?;
+    let claims = keeps_half.then_some(CLAIMED_TWICE);
+    let server_flags = [&SERVER_FLAGS, claims.as_slice()].concat();
+    let pool = TestPool::start("figures", SERVERS, &server_flags).await?;
+    let unobserved = (!observes).then_some("--response-observation=off");
+    let launch = pool.launch(replicas, links, unobserved.as_slice());
+    let cluster = TestCluster::start_agreed(&launch).await?;
+    let deployment = Deployment::start(pool, cluster, Bootstrap::default()).await?;
     let mut found = Vec::new();
     for (&workload, round) in workloads.iter().zip(0..) {
-        for server in servers.servers() {
-            server.command(&ControlCommand::RestartEmpty {}).await?;
-        }
+        deployment.pool.restart_servers().await?;
         // Until a restart is known everywhere, sightings of that server are rejected.
         sleep(RESTART_KNOWN_DELAY).await;
         // Each workload has its own texts, so that no index knows them.
-        found.push(run(gateway.address(), workload, seed + (round << 32)).await);
+        found.push(run(deployment.gateway.address(), workload, seed + (round << 32)).await);
     }
     Ok(found)
 }
@@ -151,20 +127,23 @@ async fn run(gateway: SocketAddr, workload: CachingWorkload, seed: u64) -> Cachi
     let plans = workload.plans(seed);
     let traffic = Traffic::new(MODEL, plans, RequestStyle::Chat, false);
     let played = play(traffic, |request: PendingRequest| async move {
-        let burst = request.client / BURST;
-        let answered =
-            timeout(ANSWER_TIMEOUT, ask(gateway, Arc::new(request))).await.ok().flatten();
-        let (answer, served) = answered.unzip();
-        Reply { answer, outcome: (burst, served) }
+        let answer = request.ask(gateway, ANSWER_TIMEOUT).await.ok();
+        let served = answer
+            .as_ref()
+            .and_then(|answer| Some((answer.served_by().ok()?.to_owned(), answer.usage().ok()?)));
+        Reply {
+            answer: answer.map(|answer| answer.text),
+            outcome: (request.client / BURST, served),
+        }
     });
     let mut caching = Caching::default();
     let mut bursts: BTreeMap<usize, BTreeMap<String, usize>> = BTreeMap::new();
     for (_, (burst, served)) in played.await.outcomes {
         caching.requests += 1;
         match served {
-            Some(ServedRequest { by, usage: AnswerUsage { prompt, cached, .. } }) => {
-                caching.prompt_tokens += prompt;
-                caching.cached_tokens += cached;
+            Some((by, usage)) => {
+                caching.prompt_tokens += usage.prompt;
+                caching.cached_tokens += usage.cached;
                 *bursts.entry(burst).or_default().entry(by).or_default() += 1;
             }
             None => caching.failed += 1,
@@ -176,22 +155,4 @@ async fn run(gateway: SocketAddr, workload: CachingWorkload, seed: u64) -> Cachi
         caching.largest_shares.sort_unstable();
     }
     caching
-}
-
-/// The server that responded, and the usage.
-struct ServedRequest {
-    by: String,
-    usage: AnswerUsage,
-}
-
-async fn ask(gateway: SocketAddr, request: Arc<PendingRequest>) -> Option<(String, ServedRequest)> {
-    let mut connection = HttpConnection::open(gateway, Protocol::Http1).await.ok()?;
-    let sent = http::Request::post(request.path)
-        .header(http::header::CONTENT_TYPE, "application/json")
-        .body(ScriptedBody::whole(request.body.clone()))
-        .ok()?;
-    let whole = connection.send(sent).await.ok()?.whole().await.ok()?;
-    let answer = read_answer(&whole.body).filter(|answer| answer.is_complete)?;
-    let by = whole.header(SERVED_BY.as_str())?.to_owned();
-    Some((answer.text, ServedRequest { by, usage: answer.usage? }))
 }

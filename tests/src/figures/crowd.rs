@@ -1,4 +1,4 @@
-//! What it takes one replica to keep many requests waiting.
+//! What many waiting requests cost one replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,19 +37,16 @@ pub struct Crowd {
     pub cores: f64,
 }
 
-/// Fills the pool, and has [`CROWD`] requests wait.
+/// Fills the pool, and queues [`CROWD`] requests.
 pub async fn crowd() -> Result<Crowd, FigureError> {
     let scratch = ScratchDirectory::new("figures")?;
     let configuration = configure(scratch.path())?;
-    let flags = ["--secure-serving=false", "--streams-max=200000"].map(str::to_owned);
-    let flags = flags.into_iter().chain([format!("--config-file={configuration}")]).collect();
-    let (directory, links) = (scratch.path().to_owned(), LinkState::None);
-    let mut cluster =
-        TestCluster::start(&ClusterLaunch { replicas: 1, links, directory, flags }).await?;
+    let flags = ["--secure-serving=false", "--streams-max=200000", &configuration];
+    let launch = ClusterLaunch::new(1, LinkState::None, scratch.path(), &flags);
+    let mut cluster = TestCluster::start(&launch).await?;
     let mut clients = Vec::new();
     for picker in cluster.pickers().into_iter().cycle().take(CONNECTIONS as usize) {
-        let refused = |_| FigureError::Unanswered { request: "a connection".to_owned() };
-        clients.push(Arc::new(PickClient::connect(picker).await.map_err(refused)?));
+        clients.push(Arc::new(PickClient::connect(picker).await?));
     }
     let mut requests = JoinSet::new();
     let mut send = |count: u32| {

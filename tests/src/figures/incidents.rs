@@ -1,6 +1,5 @@
 //! The effect of replica failures on requests: 200 requests a second through Envoy during an incident.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,13 +7,12 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::FigureError;
-use super::environment::{FigureEnvironment, FigureSettings, MODEL};
+use super::{FigureError, MODEL, deploy};
 use crate::body::ScriptedBody;
-use crate::client::{ClientError, HttpConnection, Protocol, WholeResponse};
-use crate::cluster::LinkState;
-use crate::conversations::read_answer;
-use crate::envoy::{Bootstrap, DEATH_DISCOVERY_DELAY, DISCOVERY_DELAY, Detection, Losses};
+use crate::client;
+use crate::conversations::ask;
+use crate::deployment::Deployment;
+use crate::envoy::{Bootstrap, DEATH_DISCOVERY_DELAY, Detection, Losses};
 use crate::epp::{AddedFilter, BLOCK};
 use crate::load::{RunningLoad, Sent};
 use crate::processes::eventually;
@@ -74,33 +72,23 @@ const SERVER_FLAGS: [&str; 2] = ["--inter-token-latency=5ms", "--max-num-seqs=64
 pub async fn incident(setting: Setting, what: Incident) -> Result<IncidentOutcome, FigureError> {
     let observation = if setting.observes { "full" } else { "off" };
     let observation = format!("--response-observation={observation}");
-    let settings = FigureSettings {
-        replicas: setting.replicas,
-        links: LinkState::Mutual,
-        bootstrap: Bootstrap { detection: setting.detection, ..Bootstrap::default() },
-        server_flags: &SERVER_FLAGS,
-        flags: &["--termination-grace-period=30s", &observation],
-        filter: (what == Incident::Hangs).then_some(AddedFilter::Blocking),
-    };
-    let mut environment = FigureEnvironment::start(settings).await?;
-    let gateway = environment.gateway.address();
+    let flags = ["--termination-grace-period=30s", &observation];
+    let filter = (what == Incident::Hangs).then_some(AddedFilter::Blocking);
+    let bootstrap = Bootstrap { detection: setting.detection, ..Bootstrap::default() };
+    let mut deployment = deploy(setting.replicas, &flags, filter, &SERVER_FLAGS, bootstrap).await?;
+    let gateway = deployment.gateway.address();
     let load = RunningLoad::start(IN_FLIGHT_MAX, move |number| async move {
-        match ask(gateway, number).await {
-            Ok(answer) if is_whole(&answer) => Ok(()),
-            Ok(answer) => Err(format!("{}, {} bytes", answer.status, answer.body.len())),
-            Err(error) => Err(format!("{error:?}")),
-        }
+        ask(gateway, request(number)).await.map(drop).map_err(|error| format!("{error:?}"))
     });
     sleep(STEADY_TIME).await;
-    let mut outcome = IncidentOutcome::default();
-    environment.cause(what, &mut outcome).await?;
+    let mut outcome = cause(&mut deployment, what).await?;
     sleep(STEADY_TIME).await;
     let sent = load.stop().await;
     outcome.sent = sent.len();
-    let answered = sent.iter().filter(|one| one.fault.is_none()).map(|one| one.took);
+    let answered = sent.iter().filter(|one| one.outcome.is_ok()).map(|one| one.took);
     outcome.slow = answered.clone().filter(|took| Duration::from_secs(1) < *took).count();
     outcome.slowest = answered.max().unwrap_or_default();
-    outcome.losses = Losses::among(environment.gateway.logged(sent.len()).await?);
+    outcome.losses = Losses::among(deployment.gateway.logged(sent.len()).await?);
     outcome.agrees_with(&sent)?;
     Ok(outcome)
 }
@@ -114,7 +102,7 @@ impl IncidentOutcome {
 
     /// Fails if clients saw more failures than Envoy logged: those are in none of the counts.
     fn agrees_with(&self, sent: &[Sent]) -> Result<(), FigureError> {
-        let mut faults = sent.iter().filter(|one| one.fault.is_some());
+        let mut faults = sent.iter().filter(|one| one.outcome.is_err());
         let failed = faults.clone().count();
         // The request that blocks a replica is not part of the load.
         let logged = self.failed() - usize::from(self.ended_after.is_some());
@@ -126,126 +114,81 @@ impl IncidentOutcome {
     }
 }
 
-impl FigureEnvironment {
-    async fn cause(
-        &mut self,
-        what: Incident,
-        outcome: &mut IncidentOutcome,
-    ) -> Result<(), FigureError> {
-        let leader = self.cluster.leader().await?;
-        let count = self.cluster.running().count();
-        let from_leader = (leader..count).chain(0..leader);
-        match what {
-            Incident::RollingRestart => {
-                for position in from_leader {
-                    self.restart(position).await?;
-                }
-            }
-            Incident::LeaderEnds => self.restart(leader).await?,
-            Incident::Killed(killed) => {
-                let lost_at = Instant::now();
-                for position in from_leader.take(killed) {
-                    self.cluster.kill(position)?;
-                }
-                let led = async { self.cluster.leader().await.map(|_| Some(lost_at.elapsed())) };
-                let (led, discovered) = tokio::join!(led, self.discover(DEATH_DISCOVERY_DELAY));
-                (outcome.led_after, ()) = (led?, discovered?);
-                self.start_missing().await?;
-            }
-            Incident::Hangs => {
-                let (position, after) = self.hang(count).await?;
-                self.cluster.kill(position)?;
-                outcome.ended_after = Some(after);
-                self.discover(DEATH_DISCOVERY_DELAY).await?;
-                self.start_missing().await?;
-            }
-            Incident::Stopped(time) => {
-                self.cluster.replica(leader)?.process().pause()?;
-                sleep(time).await;
-                self.cluster.replica(leader)?.process().resume()?;
+async fn cause(
+    deployment: &mut Deployment,
+    what: Incident,
+) -> Result<IncidentOutcome, FigureError> {
+    let mut outcome = IncidentOutcome::default();
+    let leader = deployment.cluster.leader().await?;
+    let count = deployment.cluster.running().count();
+    let from_leader = (leader..count).chain(0..leader);
+    match what {
+        Incident::RollingRestart => {
+            for position in from_leader {
+                deployment.restart(position).await?;
             }
         }
-        Ok(())
+        Incident::LeaderEnds => deployment.restart(leader).await?,
+        Incident::Killed(killed) => {
+            let lost_at = Instant::now();
+            for position in from_leader.take(killed) {
+                deployment.cluster.kill(position)?;
+            }
+            let led = async { deployment.cluster.leader().await.map(|_| Some(lost_at.elapsed())) };
+            let (led, discovered) = tokio::join!(led, deployment.discover(DEATH_DISCOVERY_DELAY));
+            (outcome.led_after, ()) = (led?, discovered?);
+            deployment.start_missing().await?;
+        }
+        Incident::Hangs => {
+            let (position, after) = hang(deployment, count).await?;
+            deployment.cluster.kill(position)?;
+            outcome.ended_after = Some(after);
+            deployment.discover(DEATH_DISCOVERY_DELAY).await?;
+            deployment.start_missing().await?;
+        }
+        Incident::Stopped(time) => {
+            deployment.cluster.replica(leader)?.process().pause()?;
+            sleep(time).await;
+            deployment.cluster.replica(leader)?.process().resume()?;
+        }
     }
-
-    /// Restarts a replica as a rolling update does: it leaves endpoint discovery and gets SIGTERM at the same time.
-    pub(super) async fn restart(&mut self, position: usize) -> Result<(), FigureError> {
-        let leaving = self.cluster.terminate(position)?;
-        self.discover(DISCOVERY_DELAY).await?;
-        leaving.ended().await?;
-        self.start_missing().await
-    }
-
-    async fn start_missing(&mut self) -> Result<(), FigureError> {
-        self.cluster.start_missing().await?;
-        self.discover(DISCOVERY_DELAY).await
-    }
-
-    /// Publishes the running replicas to the gateway `after` this time.
-    async fn discover(&self, after: Duration) -> Result<(), FigureError> {
-        sleep(after).await;
-        self.publish().await
-    }
-
-    /// Blocks a replica with one request. Returns which replica exited, and after what time.
-    async fn hang(&mut self, count: usize) -> Result<(usize, Duration), FigureError> {
-        let gateway = self.gateway.address();
-        let sent_at = Instant::now();
-        let mut blocked = JoinSet::new();
-        blocked.spawn(async move {
-            let mut request = request(ScriptedBody::whole(body(0)));
-            request.headers_mut().insert(BLOCK, http::HeaderValue::from_static("1m"));
-            let mut connection = HttpConnection::open(gateway, Protocol::Http1).await.ok()?;
-            connection.send(request).await.ok()?.whole().await.ok()
-        });
-        let cluster = &mut self.cluster;
-        let ended = eventually("the end of a replica that hangs", EXIT_TIMEOUT, async || {
-            (0..count).find(|&position| {
-                let replica =
-                    cluster.replica(position).map(|replica| replica.process().exit_status());
-                matches!(replica, Ok(Ok(Some(_))))
-            })
-        });
-        let position = ended.await?;
-        let after = sent_at.elapsed();
-        // The request fails with the replica that it blocked.
-        blocked.join_next().await;
-        Ok((position, after))
-    }
+    Ok(outcome)
 }
 
-/// Sends one request on a connection of its own.
-async fn ask(gateway: SocketAddr, number: usize) -> Result<WholeResponse, ClientError> {
-    let body = body(number);
-    let body = if number.is_multiple_of(2) {
-        ScriptedBody::whole(body)
-    } else {
-        ScriptedBody::chunked(&body, 700)
-    };
-    let mut connection = HttpConnection::open(gateway, Protocol::Http1).await?;
-    connection.send(request(body)).await?.whole().await
+/// Blocks a replica with one request. Returns which replica exited, and after what time.
+async fn hang(deployment: &mut Deployment, count: usize) -> Result<(usize, Duration), FigureError> {
+    let gateway = deployment.gateway.address();
+    let sent_at = Instant::now();
+    let mut blocked = JoinSet::new();
+    let mut request = request(0);
+    request.headers_mut().insert(BLOCK, http::HeaderValue::from_static("1m"));
+    blocked.spawn(client::send(gateway, request));
+    let cluster = &mut deployment.cluster;
+    let ended = eventually("the end of a replica that hangs", EXIT_TIMEOUT, async || {
+        (0..count).find(|&position| {
+            let replica = cluster.replica(position).map(|replica| replica.process().exit_status());
+            matches!(replica, Ok(Ok(Some(_))))
+        })
+    });
+    let position = ended.await?;
+    let after = sent_at.elapsed();
+    // The request fails with the replica that it blocked.
+    blocked.join_next().await;
+    Ok((position, after))
 }
 
-fn is_whole(answer: &WholeResponse) -> bool {
-    let read = read_answer(&answer.body).is_some_and(|answer| answer.is_complete);
-    answer.status.is_success() && read
-}
-
-/// Half of the responses are streamed.
-fn body(number: usize) -> Bytes {
+/// Half of the requests have a chunked body, and half of the responses are streamed.
+fn request(number: usize) -> http::Request<ScriptedBody> {
     let words: Vec<_> = (0..250).map(|word| format!("word-{}", number % 50 * word)).collect();
     let prompt = words.join(" ");
     let (max_tokens, stream) = (6 + number % 24, number % 4 < 2);
     let body =
         json!({"model": MODEL, "prompt": prompt, "max_tokens": max_tokens, "stream": stream});
-    body.to_string().into()
-}
-
-fn request(body: ScriptedBody) -> http::Request<ScriptedBody> {
-    let mut request = http::Request::new(body);
-    *request.method_mut() = http::Method::POST;
-    *request.uri_mut() = http::Uri::from_static("/v1/completions");
-    let json = http::HeaderValue::from_static("application/json");
-    request.headers_mut().insert(http::header::CONTENT_TYPE, json);
-    request
+    let body = Bytes::from(body.to_string());
+    let body = if number.is_multiple_of(2) {
+        ScriptedBody::whole(body)
+    } else {
+        ScriptedBody::chunked(&body, 700)
+    };
+    client::post("/v1/completions", body)
 }

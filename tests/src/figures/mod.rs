@@ -3,7 +3,6 @@
 mod agreeing;
 mod caching;
 mod crowd;
-mod environment;
 mod incidents;
 mod restarts;
 mod sessions;
@@ -22,37 +21,58 @@ pub use sessions::{KeptSessions, SESSIONS, sessions};
 pub use waiting::{Overload, ROOM, waiting};
 pub use watching::{ReplicaWatch, Watching, watching};
 
-use crate::binaries::BuildError;
-use crate::cluster::{TestCluster, TestClusterError};
-use crate::envoy::EnvoyError;
-use crate::model_server::{ControlError, ModelServerStartError};
-use crate::processes;
+use crate::cluster::{LinkState, TestCluster};
+use crate::conversations::AskError;
+use crate::deployment::{Deployment, DeploymentError, TestPool};
+use crate::envoy::Bootstrap;
+use crate::epp::{AddedFilter, write_filtering_configuration};
+use crate::picks::PickError;
+use crate::processes::NeverHappened;
+
+/// The number of model servers behind a gateway.
+const SERVERS: usize = 8;
+
+/// The simulated model.
+const MODEL: &str = "sim/llama";
 
 /// Why a measurement failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FigureError {
-    #[error("cannot build the programs of this repository")]
-    Build(#[from] BuildError),
-    #[error("cannot write below the target directory, or read the usage of a process")]
-    Files(#[from] std::io::Error),
-    #[error("cannot start the model servers")]
-    Servers(#[from] ModelServerStartError),
-    #[error("cannot send a command to a model server")]
-    Command(#[from] ControlError),
     #[error(transparent)]
-    Cluster(#[from] TestClusterError),
-    #[error("cannot start Envoy")]
-    Envoy(#[from] EnvoyError),
-    #[error("cannot start eppctl bench")]
-    Bench(#[from] processes::ProcessStartError),
+    Deployment(DeploymentError),
     #[error("eppctl bench failed; the end of its log:\n{log}")]
     Load { log: String },
-    #[error("a request of {request} was not answered")]
-    Unanswered { request: String },
+    #[error("a request was not answered")]
+    Unanswered(#[from] AskError),
+    #[error(transparent)]
+    Pick(#[from] PickError),
     #[error("{failed} requests failed, but Envoy logged only {logged}; the first was {first}")]
     Uncounted { failed: usize, logged: usize, first: String },
     #[error(transparent)]
-    Never(#[from] processes::NeverHappened),
+    Never(#[from] NeverHappened),
+}
+
+impl<E: Into<DeploymentError>> From<E> for FigureError {
+    fn from(error: E) -> Self {
+        Self::Deployment(error.into())
+    }
+}
+
+/// Starts replicas that agree, with `flags` and `filter`, behind a gateway and in front of servers with `server_flags`.
+async fn deploy(
+    replicas: usize,
+    flags: &[&str],
+    filter: Option<AddedFilter>,
+    server_flags: &[&str],
+    bootstrap: Bootstrap,
+) -> Result<Deployment, DeploymentError> {
+    let pool = TestPool::start("figures", SERVERS, server_flags).await?;
+    let mut launch = pool.launch(replicas, LinkState::Mutual, flags);
+    if let Some(filter) = filter {
+        let configuration = write_filtering_configuration(pool.directory(), filter)?;
+        launch.flags.push(format!("--config-file={}", configuration.display()));
+    }
+    Deployment::start(pool, TestCluster::start_agreed(&launch).await?, bootstrap).await
 }
 
 /// The processor time that all replicas together have used.

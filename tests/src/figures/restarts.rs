@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::FigureError;
-use super::environment::{FigureEnvironment, FigureSettings, MODEL, ask};
-use crate::cluster::LinkState;
+use super::{FigureError, MODEL, deploy};
+use crate::cluster::TestCluster;
 use crate::conversations::{Chats, RoundResult, Rounds, chats};
 use crate::envoy::Bootstrap;
 
@@ -52,89 +51,63 @@ const CHATS: Chats = Chats {
     arriving: Duration::ZERO,
 };
 
-struct ContinuedChats {
-    environment: FigureEnvironment,
-    chats: Rounds,
-}
-
 /// Continues chats through three replicas before and after each of `restarts`.
 pub async fn restarts(restarts: &[Restart]) -> Result<Vec<Kept>, FigureError> {
     let reform = format!("--reform-after={}s", REFORM_AFTER.as_secs());
-    let settings = FigureSettings {
-        replicas: 3,
-        links: LinkState::Mutual,
-        bootstrap: Bootstrap::default(),
-        server_flags: &[],
-        flags: &["--drain-timeout=1s", &reform],
-        filter: None,
-    };
-    let mut continued = ContinuedChats {
-        environment: FigureEnvironment::start(settings).await?,
-        chats: Rounds::new(MODEL, chats(1, &CHATS)),
-    };
+    let flags = ["--drain-timeout=1s", &reform];
+    let mut deployment = deploy(3, &flags, None, &[], Bootstrap::default()).await?;
+    let (mut chats, gateway) = (Rounds::new(MODEL, chats(1, &CHATS)), deployment.gateway.address());
     // The first round finds nothing cached.
-    continued.round().await?;
+    chats.next(|_| gateway).await?;
     let mut kept = Vec::new();
     for &restart in restarts {
-        let before = continued.round().await?;
-        let generation = continued.environment.cluster.agreed().await?.generation;
-        let lost_at = continued.restart(restart).await?;
-        continued.environment.publish().await?;
+        let before = chats.next(|_| gateway).await?;
+        let generation = deployment.cluster.agreed().await?.generation;
+        let lost_at = cause(restart, &mut deployment.cluster).await?;
+        deployment.publish().await?;
         let whole_after = lost_at.elapsed();
-        let after = continued.round().await?;
-        let same_log = continued.environment.cluster.agreed().await?.generation == generation;
+        let after = chats.next(|_| gateway).await?;
+        let same_log = deployment.cluster.agreed().await?.generation == generation;
         kept.push(Kept { before, after, whole_after, same_log });
     }
     Ok(kept)
 }
 
-impl ContinuedChats {
-    async fn round(&mut self) -> Result<RoundResult, FigureError> {
-        let gateway = self.environment.gateway.address();
-        let round = self.chats.next(async |request| {
-            let name = request.name.to_string();
-            ask(gateway, request).await.ok_or(FigureError::Unanswered { request: name })
-        });
-        round.await
-    }
-
-    /// Returns the time of the last loss of a replica, when all are SERVING again.
-    async fn restart(&mut self, restart: Restart) -> Result<Instant, FigureError> {
-        let cluster = &mut self.environment.cluster;
-        let leader = cluster.leader().await?;
-        let all = [leader, (leader + 1) % 3, (leader + 2) % 3];
-        let mut lost_at = Instant::now();
-        match restart {
-            Restart::One => {
-                cluster.terminate(leader)?.ended().await?;
+/// Returns the time of the last loss of a replica, when all are SERVING again.
+async fn cause(restart: Restart, cluster: &mut TestCluster) -> Result<Instant, FigureError> {
+    let leader = cluster.leader().await?;
+    let all = [leader, (leader + 1) % 3, (leader + 2) % 3];
+    let mut lost_at = Instant::now();
+    match restart {
+        Restart::One => {
+            cluster.terminate(leader)?.ended().await?;
+            lost_at = Instant::now();
+        }
+        Restart::InTurn => {
+            for position in all {
+                cluster.terminate(position)?.ended().await?;
                 lost_at = Instant::now();
-            }
-            Restart::InTurn => {
-                for position in all {
-                    cluster.terminate(position)?.ended().await?;
-                    lost_at = Instant::now();
-                    cluster.start_missing().await?;
-                }
-            }
-            Restart::AtOnce => all.iter().try_for_each(|&position| cluster.kill(position))?,
-            Restart::WipedInTurn => {
-                for position in all {
-                    lost_at = Instant::now();
-                    cluster.kill(position)?;
-                    cluster.wipe(position)?;
-                    cluster.start_missing().await?;
-                    // The next replica must not be needed for the quorum.
-                    cluster.agreed().await?;
-                }
-            }
-            Restart::TwoWiped => {
-                for &position in &all[..2] {
-                    cluster.kill(position)?;
-                    cluster.wipe(position)?;
-                }
+                cluster.start_missing().await?;
             }
         }
-        cluster.start_missing().await?;
-        Ok(lost_at)
+        Restart::AtOnce => all.iter().try_for_each(|&position| cluster.kill(position))?,
+        Restart::WipedInTurn => {
+            for position in all {
+                lost_at = Instant::now();
+                cluster.kill(position)?;
+                cluster.wipe(position)?;
+                cluster.start_missing().await?;
+                // The next replica must not be needed for the quorum.
+                cluster.agreed().await?;
+            }
+        }
+        Restart::TwoWiped => {
+            for &position in &all[..2] {
+                cluster.kill(position)?;
+                cluster.wipe(position)?;
+            }
+        }
     }
+    cluster.start_missing().await?;
+    Ok(lost_at)
 }

@@ -1,20 +1,16 @@
 //! Whether sessions stay on their endpoints while the replicas that pick for them restart in turn.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use http::Request;
 use serde_json::json;
 
-use super::FigureError;
-use super::environment::{FigureEnvironment, FigureSettings, MODEL};
+use super::{FigureError, MODEL, deploy};
 use crate::body::ScriptedBody;
-use crate::client::{HttpConnection, Protocol};
-use crate::cluster::LinkState;
+use crate::client;
+use crate::conversations::ask;
 use crate::envoy::Bootstrap;
 use crate::epp::AddedFilter;
 use crate::load::RunningLoad;
-use crate::model_server::SERVED_BY;
 
 /// Clients that name their session.
 pub const SESSIONS: usize = 200;
@@ -34,54 +30,36 @@ pub struct KeptSessions {
 
 /// Restarts three replicas in turn, `rounds` times, under 200 requests a second.
 pub async fn sessions(rounds: usize) -> Result<KeptSessions, FigureError> {
-    let settings = FigureSettings {
-        replicas: 3,
-        links: LinkState::Mutual,
-        bootstrap: Bootstrap::default(),
-        server_flags: &["--inter-token-latency=5ms", "--max-num-seqs=64"],
-        flags: &["--termination-grace-period=30s"],
-        filter: Some(AddedFilter::Sessions),
-    };
-    let mut environment = FigureEnvironment::start(settings).await?;
-    let gateway = environment.gateway.address();
-    let served = Arc::<Mutex<(KeptSessions, BTreeMap<usize, String>)>>::default();
-    let counted = Arc::clone(&served);
-    let load = RunningLoad::start(IN_FLIGHT_MAX, move |number| {
-        let counted = Arc::clone(&counted);
-        async move {
-            let session = number % SESSIONS;
-            let body = json!({"model": MODEL, "prompt": format!("A question of {session}"), "max_tokens": 6});
-            let request = Request::post("/v1/completions")
-                .header("content-type", "application/json")
-                .header("x-session-id", format!("session-{session}"))
-                .body(ScriptedBody::whole(body.to_string()))
-                .map_err(|error| error.to_string())?;
-            let answer = async {
-                HttpConnection::open(gateway, Protocol::Http1)
-                    .await?
-                    .send(request)
-                    .await?
-                    .whole()
-                    .await
-            };
-            let answer = answer.await.map_err(|error| error.to_string())?;
-            let endpoint = answer.headers.get(SERVED_BY).and_then(|value| value.to_str().ok());
-            let endpoint = endpoint.ok_or_else(|| answer.status.to_string())?.to_owned();
-            let mut counted = counted.lock().unwrap_or_else(PoisonError::into_inner);
-            let (kept, last) = &mut *counted;
-            if let Some(before) = last.insert(session, endpoint.clone()) {
-                kept.requests += 1;
-                kept.moved += usize::from(before != endpoint);
-            }
-            Ok(())
-        }
+    let (flags, filter) = (["--termination-grace-period=30s"], Some(AddedFilter::Sessions));
+    let server_flags = ["--inter-token-latency=5ms", "--max-num-seqs=64"];
+    let mut deployment = deploy(3, &flags, filter, &server_flags, Bootstrap::default()).await?;
+    let gateway = deployment.gateway.address();
+    let load = RunningLoad::start(IN_FLIGHT_MAX, move |number| async move {
+        let session = number % SESSIONS;
+        let prompt = format!("A question of {session}");
+        let body = json!({"model": MODEL, "prompt": prompt, "max_tokens": 6});
+        let mut request = client::post("/v1/completions", ScriptedBody::whole(body.to_string()));
+        let name = format!("session-{session}").try_into().expect("it is visible ASCII");
+        request.headers_mut().insert("x-session-id", name);
+        let by =
+            ask(gateway, request).await.and_then(|answer| answer.served_by().map(str::to_owned));
+        by.map(|endpoint| (session, endpoint)).map_err(|error| error.to_string())
     });
     for _ in 0..rounds {
         for position in 0..3 {
-            environment.restart(position).await?;
+            deployment.restart(position).await?;
         }
     }
-    let failed = load.stop().await.iter().filter(|sent| sent.fault.is_some()).count();
-    let (kept, _) = &*served.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(KeptSessions { failed, ..*kept })
+    let (mut kept, mut last) = (KeptSessions::default(), BTreeMap::new());
+    for sent in load.stop().await {
+        let Ok((session, endpoint)) = sent.outcome else {
+            kept.failed += 1;
+            continue;
+        };
+        if let Some(before) = last.insert(session, endpoint.clone()) {
+            kept.requests += 1;
+            kept.moved += usize::from(before != endpoint);
+        }
+    }
+    Ok(kept)
 }

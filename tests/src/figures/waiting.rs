@@ -73,19 +73,15 @@ struct Clients {
 pub async fn waiting(links: LinkState) -> Result<Overload, FigureError> {
     let scratch = ScratchDirectory::new("figures")?;
     let configuration = configure(scratch.path())?;
-    let flags = vec!["--secure-serving=false".to_owned(), format!("--config-file={configuration}")];
-    let directory = scratch.path().to_owned();
+    let flags = ["--secure-serving=false", &configuration];
     let cluster =
-        TestCluster::start(&ClusterLaunch { replicas: 3, links, directory, flags }).await?;
-    if links == LinkState::Mutual {
-        cluster.agreed().await?;
-    }
+        TestCluster::start_agreed(&ClusterLaunch::new(3, links, scratch.path(), &flags)).await?;
     let pickers = cluster.pickers();
     let clients = Arc::<Mutex<Clients>>::default();
     let (began, mut flows) = (Instant::now(), JoinSet::new());
     for (replica, tenant, per_second) in FLOWS {
         let Some(&picker) = pickers.get(replica) else { continue };
-        flows.spawn(flow(picker, tenant, per_second, (began, Arc::clone(&clients))));
+        flows.spawn(flow(picker, tenant, per_second, began, Arc::clone(&clients)));
     }
     sleep_until(began + WARM_UP).await;
     lock(&clients).begin();
@@ -96,6 +92,7 @@ pub async fn waiting(links: LinkState) -> Result<Overload, FigureError> {
 }
 
 /// Writes a configuration with flow control, for a pool that no server belongs to: a pick needs no answer from it.
+/// Returns the flag that names it.
 pub(super) fn configure(directory: &Path) -> io::Result<String> {
     let endpoints = directory.join("pool.yaml");
     let servers = (1..=4).map(|number| {
@@ -128,7 +125,7 @@ pub(super) fn configure(directory: &Path) -> io::Result<String> {
     });
     let path = directory.join("flow-control.yaml");
     fs::write(&path, configuration.to_string())?;
-    Ok(path.display().to_string())
+    Ok(format!("--config-file={}", path.display()))
 }
 
 /// Sends a tenant's requests to one replica, evenly over time, for as long as it is polled.
@@ -136,7 +133,8 @@ async fn flow(
     picker: SocketAddr,
     tenant: &'static str,
     per_second: u32,
-    (began, clients): (Instant, Arc<Mutex<Clients>>),
+    began: Instant,
+    clients: Arc<Mutex<Clients>>,
 ) {
     let Ok(client) = PickClient::connect(picker).await else { return };
     let (client, mut requests) = (Arc::new(client), JoinSet::new());

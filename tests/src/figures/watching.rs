@@ -5,11 +5,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{FigureError, used};
-use crate::binaries;
-use crate::cluster::{ClusterLaunch, LinkState, TestCluster};
-use crate::epp::{Epp, list_endpoints, metric};
-use crate::model_server::ModelServers;
-use crate::scratch::ScratchDirectory;
+use crate::cluster::{LinkState, TestCluster};
+use crate::deployment::TestPool;
+use crate::epp::{Epp, metric};
 
 /// Replicas, and the pool that they watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,19 +51,12 @@ const AGE_WATCH_INTERVALS_MIN: u32 = 6;
 /// Measures replicas that watch an idle pool.
 pub async fn watching(watch: ReplicaWatch) -> Result<Watching, FigureError> {
     let ReplicaWatch { replicas, endpoints, interval } = watch;
-    let scratch = ScratchDirectory::new("figures")?;
-    let listen = vec!["--listen=127.0.0.1:0"; endpoints];
-    let servers = ModelServers::start(&binaries::model_server()?, listen, scratch.path()).await?;
-    let addresses: Vec<_> = servers.servers().iter().map(|one| one.address).collect();
-    list_endpoints(scratch.path(), &addresses)?;
-    let flags = vec![
-        format!("--refresh-metrics-interval={}ms", interval.as_millis()),
-        format!("--metrics-staleness-threshold={}ms", VALID_MIN.max(10 * interval).as_millis()),
-    ];
-    let directory = scratch.path().to_owned();
-    let launch = ClusterLaunch { replicas, links: LinkState::Mutual, directory, flags };
-    let mut cluster = TestCluster::start(&launch).await?;
-    cluster.agreed().await?;
+    let pool = TestPool::start("figures", endpoints, &[]).await?;
+    let refresh = format!("--refresh-metrics-interval={}ms", interval.as_millis());
+    let valid = VALID_MIN.max(10 * interval);
+    let staleness = format!("--metrics-staleness-threshold={}ms", valid.as_millis());
+    let launch = pool.launch(replicas, LinkState::Mutual, &[&refresh, &staleness]);
+    let mut cluster = TestCluster::start_agreed(&launch).await?;
     // By then each replica scrapes its share.
     sleep(Duration::from_secs(2) + 3 * interval).await;
 
@@ -109,11 +100,8 @@ impl ReplicaCounts {
             let page = replica.metrics_page().await.unwrap_or_default();
             counted.pages += metric(&page, "convoy_scrape_pages_total");
             counted.failures += metric(&page, "convoy_scrape_failures_total");
-            let sent = "{traffic=\"gossip\",direction=\"sent\"}";
-            let line = page.lines().find_map(|line| {
-                line.strip_prefix("convoy_replica_bytes_total")?.strip_prefix(sent)
-            });
-            counted.gossip += line.and_then(|value| value.trim().parse().ok()).unwrap_or(0.0);
+            let sent = "convoy_replica_bytes_total{traffic=\"gossip\",direction=\"sent\"}";
+            counted.gossip += metric(&page, sent);
         }
         counted
     }

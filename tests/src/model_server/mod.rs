@@ -39,6 +39,6 @@ pub mod tokens;
 pub use bound::BoundModelServer;
 pub use control::ControlCommand;
 pub use http::{BODY_DIGEST, SERVED_BY, body_digest};
-pub use process::{ControlError, ModelServer, ModelServerStartError, ModelServers};
+pub use process::{ControlError, ModelServer, ModelServers};
 pub use server::ServerStatistics;
 pub use settings::Settings;

@@ -2,35 +2,25 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command as Program;
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Request, StatusCode};
+use http::{Method, StatusCode};
 use serde::Deserialize;
 
 use super::control::ControlCommand;
 use super::server::ServerStatistics;
+use crate::binaries;
 use crate::body::ScriptedBody;
-use crate::client::{self, HttpConnection, Protocol, WholeResponse};
-use crate::processes::{self, ChildProcess, NeverHappened, eventually};
+use crate::client::{self, WholeResponse};
+use crate::processes::{ChildProcess, ProcessStartError};
 
 /// A running process with simulated servers. It is killed when dropped, and when this process ends.
 #[derive(Debug)]
 pub struct ModelServers {
     process: ChildProcess,
     servers: Vec<ModelServer>,
-}
-
-/// Why the servers did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum ModelServerStartError {
-    #[error("cannot start the model servers")]
-    Process(#[from] processes::ProcessStartError),
-    #[error("the model servers exited during their start: {log_tail}")]
-    Ended { log_tail: String },
-    #[error(transparent)]
-    Never(#[from] NeverHappened),
 }
 
 /// How long binding may take on a busy machine.
@@ -51,19 +41,27 @@ impl ModelServers {
         binary: &Path,
         flags: impl IntoIterator<Item = S>,
         logs: &Path,
-    ) -> Result<Self, ModelServerStartError> {
-        let mut program = Program::new(binary);
+    ) -> Result<Self, ProcessStartError> {
+        let mut program = Command::new(binary);
         program.args(flags);
         let mut process = ChildProcess::start("model-servers", program, logs)?;
-        let listening = eventually("the model servers' addresses", BIND_TIMEOUT, async || {
-            let ended = process.exit_status().ok().flatten().is_some();
-            let addresses = addresses(&process.stdout());
-            if ended && addresses.is_none() { Some(None) } else { addresses.map(Some) }
-        });
-        match listening.await? {
-            Some(servers) => Ok(Self { process, servers }),
-            None => Err(ModelServerStartError::Ended { log_tail: process.log_tail(3) }),
-        }
+        let servers = process.ready(BIND_TIMEOUT, async |process| bound(&process.stdout())).await?;
+        Ok(Self { process, servers })
+    }
+
+    /// Starts `count` servers on free ports, each with `flags`.
+    pub async fn on_free_ports(
+        count: usize,
+        flags: &[&str],
+        logs: &Path,
+    ) -> Result<Self, ProcessStartError> {
+        let listen = std::iter::repeat_n(&"--listen=127.0.0.1:0", count);
+        Self::start(&binaries::model_server()?, listen.chain(flags), logs).await
+    }
+
+    /// The address of each server.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.servers.iter().map(|server| server.address).collect()
     }
 
     /// The servers, in the order of the flags.
@@ -78,7 +76,7 @@ impl ModelServers {
 }
 
 /// The servers in `output`; `None` until the list is complete.
-fn addresses(output: &str) -> Option<Vec<ModelServer>> {
+fn bound(output: &str) -> Option<Vec<ModelServer>> {
     let mut servers = Vec::new();
     for line in output.lines() {
         match serde_json::from_str(line) {
@@ -134,18 +132,12 @@ impl ModelServer {
         path: &str,
         body: impl Into<Bytes>,
     ) -> Result<WholeResponse, ControlError> {
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(http::header::CONTENT_TYPE, "application/json")
-            .body(ScriptedBody::whole(body))
-            .expect("callers pass valid paths");
-        let exchange = async {
-            let mut connection = HttpConnection::open(self.address, Protocol::Http1).await?;
-            connection.send(request).await?.whole().await
-        };
+        let mut request = client::post(path, ScriptedBody::whole(body));
+        *request.method_mut() = method;
         let address = self.address;
-        exchange.await.map_err(|source| ControlError::Exchange { address, source })
+        client::send(address, request)
+            .await
+            .map_err(|source| ControlError::Exchange { address, source })
     }
 
     async fn expect_ok(

@@ -1,7 +1,8 @@
-//! Child processes that write their output to files and cannot outlive this process.
+//! The launcher of all processes that tests, the demo and faults keep running. They write their output to files, and
+//! cannot outlive this process.
 
-mod die_with_parent;
 mod eventually;
+mod spawn;
 mod usage;
 
 use std::fs::File;
@@ -14,6 +15,8 @@ use std::{fs, io};
 pub use eventually::{NeverHappened, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 pub use usage::ResourceUsage;
+
+use crate::binaries::BuildError;
 
 /// One child process.
 ///
@@ -38,10 +41,16 @@ struct ProcessLog {
 /// Why a process could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessStartError {
-    #[error("cannot make the log {path}")]
-    Log { path: PathBuf, source: io::Error },
+    #[error("cannot build the programs of this repository")]
+    Build(#[from] BuildError),
+    #[error("cannot write {path}")]
+    Files { path: PathBuf, source: io::Error },
     #[error("cannot start {program}")]
     Program { program: PathBuf, source: io::Error },
+    #[error("{name} exited during its start; the end of its log:\n{log}")]
+    Ended { name: String, log: String },
+    #[error("{name} did not become ready; the end of its log:\n{log}")]
+    NotReady { name: String, log: String, source: NeverHappened },
 }
 
 impl ChildProcess {
@@ -63,10 +72,29 @@ impl ChildProcess {
         let stdout = append(&output.path)?;
         command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0);
         let program = PathBuf::from(command.get_program());
-        let child = die_with_parent::spawn(command)
+        let child = spawn::spawn(command)
             .map_err(|source| ProcessStartError::Program { program, source })?;
         let pid = Pid::from_child(&child);
         Ok(Self { name: name.to_owned(), child, pid, stdout: output, stderr: errors })
+    }
+
+    /// Polls `probe` until it finds the process ready, at most `within`, and returns what it found. A process that exits
+    /// ends the wait at once.
+    pub async fn ready<T>(
+        &mut self,
+        within: Duration,
+        mut probe: impl AsyncFnMut(&Self) -> Option<T>,
+    ) -> Result<T, ProcessStartError> {
+        let found = eventually("its readiness", within, async || match self.exit_status() {
+            Ok(Some(_)) => Some(None),
+            Ok(None) | Err(_) => probe(self).await.map(Some),
+        });
+        let (found, name, log) = (found.await, self.name.clone(), self.log_tail(20));
+        match found {
+            Ok(Some(found)) => Ok(found),
+            Ok(None) => Err(ProcessStartError::Ended { name, log }),
+            Err(source) => Err(ProcessStartError::NotReady { name, log, source }),
+        }
     }
 
     /// The name it was started under.
@@ -171,7 +199,7 @@ impl ProcessLog {
 
 fn append(path: &Path) -> Result<File, ProcessStartError> {
     let opened = File::options().create(true).append(true).open(path);
-    opened.map_err(|source| ProcessStartError::Log { path: path.to_owned(), source })
+    opened.map_err(|source| ProcessStartError::Files { path: path.to_owned(), source })
 }
 
 #[cfg(test)]

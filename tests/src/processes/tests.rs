@@ -102,6 +102,37 @@ async fn a_child_dies_when_its_parent_is_killed() {
     eventually("the orphan's end", EXIT_TIMEOUT, async || (!runs(id)).then_some(())).await.unwrap();
 }
 
+/// This test program runs again under `nohup`, which makes it ignore SIGHUP; its children would inherit that.
+#[tokio::test]
+async fn a_child_hears_a_signal_that_its_parent_ignores() {
+    const UNDER_NOHUP: &str = "CONVOY_TEST_UNDER_NOHUP";
+    let logs = tempfile::tempdir().unwrap();
+    if std::env::var_os(UNDER_NOHUP).is_some() {
+        let mut child = ChildProcess::start("sleep", shell("exec sleep 600"), logs.path()).unwrap();
+        child.hang_up().unwrap();
+        assert_eq!(child.exited(EXIT_TIMEOUT).await.unwrap().signal(), Some(Signal::HUP.as_raw()));
+        return;
+    }
+    let mut again = Command::new("nohup");
+    again.arg(std::env::current_exe().unwrap()).env(UNDER_NOHUP, "1");
+    again.args(["--exact", "processes::tests::a_child_hears_a_signal_that_its_parent_ignores"]);
+    let mut parent = ChildProcess::start("parent", again, logs.path()).unwrap();
+    parent.exited(3 * EXIT_TIMEOUT).await.unwrap();
+    assert!(parent.stdout().contains("ok. 1 passed"), "{}", parent.stdout());
+}
+
+#[tokio::test]
+async fn a_process_that_is_never_ready_is_reported_with_its_log() {
+    let logs = tempfile::tempdir().unwrap();
+    let never = async |_: &ChildProcess| None::<()>;
+    let mut ends = ChildProcess::start("ends", shell("echo why >&2"), logs.path()).unwrap();
+    let error = ends.ready(EXIT_TIMEOUT, never).await.unwrap_err();
+    assert_eq!(error.to_string(), "ends exited during its start; the end of its log:\nwhy");
+    let mut hangs = ChildProcess::start("hangs", shell("exec sleep 600"), logs.path()).unwrap();
+    let error = hangs.ready(Duration::ZERO, never).await.unwrap_err();
+    assert!(error.to_string().starts_with("hangs did not become ready"), "{error}");
+}
+
 #[tokio::test]
 async fn a_timeout_names_its_condition() {
     let never = eventually("rain", Duration::ZERO, async || None::<()>).await;

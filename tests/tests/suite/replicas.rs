@@ -4,7 +4,6 @@ mod proxy;
 
 use std::time::Duration;
 
-use convoy_tests::binaries;
 use convoy_tests::cluster::free_address;
 use convoy_tests::epp::{self, Epp, EppLaunch, metric};
 use convoy_tests::model_server::ModelServers;
@@ -36,11 +35,8 @@ struct Pool {
 impl Pool {
     async fn start() -> Self {
         let files = ScratchDirectory::new("replicas").unwrap();
-        let binary = binaries::model_server().unwrap();
-        let listen = ["--listen=127.0.0.1:0"; SERVERS as usize];
-        let servers = ModelServers::start(&binary, listen, files.path()).await.unwrap();
-        let addresses: Vec<_> = servers.servers().iter().map(|server| server.address).collect();
-        epp::list_endpoints(files.path(), &addresses).unwrap();
+        let servers = ModelServers::on_free_ports(SERVERS.into(), &[], files.path()).await.unwrap();
+        epp::list_endpoints(files.path(), &servers.addresses()).unwrap();
         let mut proxies = Vec::new();
         let addresses = [(); 3].map(|()| free_address().unwrap());
         for address in addresses {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use convoy_tests::cluster::{Agreement, ClusterLaunch, LinkState, TestCluster};
+use convoy_tests::cluster::{Agreement, ClusterLaunch, LinkState, PickerProgram, TestCluster};
 use convoy_tests::conversations::Text;
 use convoy_tests::model_server::ModelServers;
 use convoy_tests::picks::PickClient;
@@ -44,11 +44,8 @@ struct Pool {
 impl Pool {
     async fn start() -> Self {
         let scratch = ScratchDirectory::new("stored").unwrap();
-        let listen = ["--listen=127.0.0.1:0"; SERVERS];
-        let binary = binaries::model_server().unwrap();
-        let servers = ModelServers::start(&binary, listen, scratch.path()).await.unwrap();
-        let addresses: Vec<_> = servers.servers().iter().map(|server| server.address).collect();
-        epp::list_stored_endpoints(scratch.path(), &addresses).unwrap();
+        let servers = ModelServers::on_free_ports(SERVERS, &[], scratch.path()).await.unwrap();
+        epp::list_stored_endpoints(scratch.path(), &servers.addresses()).unwrap();
         Self { _servers: servers, scratch }
     }
 
@@ -62,8 +59,10 @@ impl Pool {
             flags: flags.map(|&flag| flag.to_owned()).collect(),
         };
         let mut cluster = TestCluster::stopped(&launch).unwrap();
+        let program =
+            binary.map_or(PickerProgram::Current, |path| PickerProgram::Convoy(path.into()));
         for position in 0..count {
-            cluster.set_binary(position, binary.map(Path::to_owned)).unwrap();
+            cluster.set_program(position, program.clone()).unwrap();
         }
         cluster
     }

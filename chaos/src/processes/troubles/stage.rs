@@ -6,28 +6,27 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
-    sync::Arc,
     time::Duration,
 };
 
 use convoy_tests::{
     binaries,
-    cluster::{Authority, ClusterLaunch, LinkState, TestCluster, free_address},
+    body::ScriptedBody,
+    client,
+    cluster::{Authority, ClusterLaunch, LinkState, PickerProgram, TestCluster, free_address},
+    conversations,
+    deployment::DeploymentError,
     envoy::{self, EnvoyError},
     epp::list_endpoints,
     load::RunningLoad,
     model_server::{ControlCommand, ModelServer, ModelServers, control::Scope},
-    processes::{ChildProcess, eventually},
+    processes::{ChildProcess, ProcessStartError},
     scratch::ScratchDirectory,
 };
 use serde_json::json;
 use tokio::{net::TcpStream, task::JoinSet};
 
-use crate::processes::{
-    ProcessesError,
-    proxy::{LinkCondition, LinkProxy, PartitionSides},
-    replicas::put_proxies,
-};
+use crate::processes::proxy::{LinkCondition, LinkProxies};
 
 const SHIPPED: &str = include_str!("../../../../deploy/envoy/envoy.yaml");
 
@@ -61,7 +60,7 @@ pub(super) struct TroubleStage {
     envoy: Option<ChildProcess>,
     gateway: SocketAddr,
     cluster: TestCluster,
-    proxies: Vec<LinkProxy>,
+    proxies: LinkProxies,
     authority: Authority,
     /// Requests that do not pass the gateway.
     direct: JoinSet<Result<(), String>>,
@@ -72,7 +71,7 @@ pub(super) struct TroubleStage {
 
 impl TroubleStage {
     /// Starts everything in good order, with what `cause` will need.
-    pub(super) async fn start(cause: Option<TroubleCause>) -> Result<Self, ProcessesError> {
+    pub(super) async fn start(cause: Option<TroubleCause>) -> Result<Self, DeploymentError> {
         let (directory, authority) = (ScratchDirectory::new("troubles")?, Authority::new()?);
         let path = directory.path();
         let (addresses, mut servers) =
@@ -81,25 +80,21 @@ impl TroubleStage {
             servers.push(start_server(address, &[], path).await?);
         }
         list_endpoints(path, &addresses)?;
-        let flags = vec![
-            format!("--config-file={}", configure(path, "cost-scorer")?.display()),
-            "--ready-after=5s".to_owned(),
-        ];
-        let mut launches = ClusterLaunch {
-            replicas: 3,
-            links: LinkState::Mutual,
-            directory: path.to_owned(),
-            flags,
-        }
-        .each()?;
+        let configuration = format!("--config-file={}", configure(path, "cost-scorer")?.display());
+        let flags = [&configuration, "--ready-after=5s"];
+        let mut launches = ClusterLaunch::new(3, LinkState::Mutual, path, &flags).each()?;
         for launch in &launches {
             authority.issue(&launch.name, &path.join(format!("{}-certificate", launch.name)))?;
         }
         let is_cut = cause == Some(TroubleCause::CutOff);
-        let proxies = if is_cut { put_proxies(&mut launches).await? } else { Vec::new() };
+        let proxies = if is_cut {
+            LinkProxies::between(&mut launches).await?
+        } else {
+            LinkProxies::default()
+        };
         let mut cluster = TestCluster::of(launches);
         if cause == Some(TroubleCause::FullDisk) {
-            cluster.set_binary(THIRD, Some(with_small_disk(path)?))?;
+            cluster.set_program(THIRD, PickerProgram::Convoy(with_small_disk(path)?))?;
         }
         cluster.start_missing().await?;
         cluster.agreed().await?;
@@ -129,7 +124,7 @@ impl TroubleStage {
         })
     }
 
-    pub(super) async fn cause(&mut self, cause: TroubleCause) -> Result<(), ProcessesError> {
+    pub(super) async fn cause(&mut self, cause: TroubleCause) -> Result<(), DeploymentError> {
         let [.., address] = self.addresses;
         let (server, path) = (ModelServer { address }, self.directory.path().to_owned());
         let replace =
@@ -156,16 +151,7 @@ impl TroubleStage {
             TroubleCause::OtherModel => self.replace_server(&["--model=sim/other"]).await?,
             TroubleCause::Missing => self.cluster.kill(THIRD)?,
             TroubleCause::CutOff => {
-                let processes =
-                    (0..3).map(|of| self.cluster.replica(of).map(|it| it.process().id()));
-                let sides = PartitionSides {
-                    processes: processes.collect::<Result<_, _>>()?,
-                    sides: vec![0, 0, 1],
-                };
-                let apart = LinkCondition::Apart(Arc::new(sides));
-                for proxy in &self.proxies {
-                    proxy.set(apart.clone());
-                }
+                self.proxies.set(None, &LinkCondition::apart(&mut self.cluster, vec![0, 0, 1])?);
             }
             TroubleCause::FullDisk => {
                 let process = self.cluster.replica(THIRD)?.process().id();
@@ -205,10 +191,10 @@ impl TroubleStage {
     }
 
     /// The problems with which `eppctl status` begins, for each replica that runs. Servers have names in them.
-    pub(super) fn problems(&self) -> Result<Vec<Vec<String>>, ProcessesError> {
+    pub(super) fn problems(&self) -> Result<Vec<Vec<String>>, DeploymentError> {
         let mut all = Vec::new();
         for admin in self.cluster.running().filter_map(|(_, replica)| replica.ports().admin) {
-            let output = Command::new(binaries::eppctl()?)
+            let output = Command::new(binaries::eppctl().map_err(ProcessStartError::Build)?)
                 .args(["status", "--address", &admin.to_string()])
                 .output()?;
             if !output.status.success() {
@@ -225,14 +211,14 @@ impl TroubleStage {
         Ok(all)
     }
 
-    async fn replace_server(&mut self, flags: &[&str]) -> Result<(), ProcessesError> {
+    async fn replace_server(&mut self, flags: &[&str]) -> Result<(), DeploymentError> {
         let [.., address] = self.addresses;
         self.servers.pop();
         self.servers.push(start_server(address, flags, self.directory.path()).await?);
         Ok(())
     }
 
-    async fn restart_replica(&mut self) -> Result<(), ProcessesError> {
+    async fn restart_replica(&mut self) -> Result<(), DeploymentError> {
         self.cluster.kill(THIRD)?;
         self.cluster.start_replica(THIRD).await?;
         // The replica has other ports.
@@ -243,7 +229,7 @@ impl TroubleStage {
     async fn start_envoy(
         &mut self,
         mistake: impl FnOnce(&mut String),
-    ) -> Result<(), ProcessesError> {
+    ) -> Result<(), DeploymentError> {
         let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let picker = |address, health: u16| {
             listed(address, &format!(", health_check_config: {{port_value: {health}}}"))
@@ -269,11 +255,10 @@ impl TroubleStage {
         let mut command = Command::new(envoy::binary().map_err(EnvoyError::Fetch)?);
         command.args(["--config-yaml", &text, "--disable-hot-restart", "--concurrency", "1"]);
         self.envoy = None;
-        let envoy = ChildProcess::start("envoy", command, self.directory.path())
-            .map_err(EnvoyError::Start)?;
-        let listens = async || TcpStream::connect(self.gateway).await.ok().map(drop);
-        let listens = eventually("Envoy's listener", Duration::from_secs(30), listens).await;
-        listens.map_err(|source| EnvoyError::NotReady { log: envoy.log_tail(5), source })?;
+        let mut envoy = ChildProcess::start("envoy", command, self.directory.path())?;
+        let listens =
+            async |_: &ChildProcess| TcpStream::connect(self.gateway).await.ok().map(drop);
+        envoy.ready(Duration::from_secs(30), listens).await?;
         self.envoy = Some(envoy);
         Ok(())
     }
@@ -292,9 +277,9 @@ async fn start_server(
     address: SocketAddr,
     more: &[&str],
     logs: &Path,
-) -> Result<ModelServers, ProcessesError> {
+) -> Result<ModelServers, ProcessStartError> {
     let usual = ["--listen", &address.to_string(), "--inter-token-latency=20ms"];
-    Ok(ModelServers::start(&binaries::model_server()?, usual.iter().chain(more), logs).await?)
+    ModelServers::start(&binaries::model_server()?, usual.iter().chain(more), logs).await
 }
 
 /// Writes the configuration that replicas start with, and returns its path.
@@ -311,12 +296,16 @@ fn configure(directory: &Path, scorer: &str) -> io::Result<PathBuf> {
 }
 
 /// Writes a program that runs `epp` with a small file system of its own for its data, which ends with it.
-fn with_small_disk(directory: &Path) -> Result<PathBuf, ProcessesError> {
+fn with_small_disk(directory: &Path) -> Result<PathBuf, DeploymentError> {
     let (program, data) =
         (directory.join("small-disk"), directory.join(format!("{THIRD_NAME}-data")));
     fs::create_dir(&data)?;
     let inner = format!(r#"mount -t tmpfs -o size={DISK_BYTES} tmpfs "$0" && exec "$@""#);
-    let paths = format!("'{}' '{}'", data.display(), binaries::epp()?.display());
+    let paths = format!(
+        "'{}' '{}'",
+        data.display(),
+        binaries::epp().map_err(ProcessStartError::Build)?.display()
+    );
     fs::write(&program, format!("#!/bin/sh\nexec unshare -Urm sh -c '{inner}' {paths} \"$@\"\n"))?;
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
     Ok(program)
@@ -325,8 +314,6 @@ fn with_small_disk(directory: &Path) -> Result<PathBuf, ProcessesError> {
 async fn ask(address: SocketAddr, prompt: String, tokens: u32, stream: bool) -> Result<(), String> {
     let body =
         json!({"model": "sim/llama", "prompt": prompt, "max_tokens": tokens, "stream": stream});
-    let answer =
-        ModelServer { address }.ask(http::Method::POST, "/v1/completions", body.to_string()).await;
-    let status = answer.map_err(|error| error.to_string())?.status;
-    if status.is_success() { Ok(()) } else { Err(status.to_string()) }
+    let request = client::post("/v1/completions", ScriptedBody::whole(body.to_string()));
+    conversations::ask(address, request).await.map(drop).map_err(|error| error.to_string())
 }

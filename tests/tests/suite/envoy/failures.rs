@@ -4,18 +4,16 @@ use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 use std::time::Duration;
 
-use convoy_tests::binaries;
 use convoy_tests::body::ScriptedBody;
-use convoy_tests::client::{HttpConnection, Protocol};
+use convoy_tests::client::{self, HttpConnection, Protocol};
 use convoy_tests::cluster::{ClusterLaunch, LinkState, TestCluster};
-use convoy_tests::envoy::{AccessLogEntry, Bootstrap, Envoy, EnvoyEndpoint, Retry, binary};
+use convoy_tests::envoy::{AccessLogEntry, Bootstrap, Envoy, Retry, binary};
 use convoy_tests::epp::{self, Epp, EppLaunch, metric};
 use convoy_tests::load::RunningLoad;
 use convoy_tests::model_server::control::SimulatedPage;
 use convoy_tests::model_server::{ControlCommand, ModelServer, ModelServers};
 use convoy_tests::processes::{ChildProcess, eventually};
 use convoy_tests::scratch::ScratchDirectory;
-use http::Request;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -44,23 +42,15 @@ impl Stage {
     /// Four servers, whose loads all replicas know.
     async fn start() -> Self {
         let scratch = ScratchDirectory::new("failures").unwrap();
-        let binary = binaries::model_server().unwrap();
         let mut processes = Vec::new();
         for (name, count) in [("failing", 1), ("others", 3)] {
             let logs = scratch.path().join(name);
             std::fs::create_dir(&logs).unwrap();
-            let listen = std::iter::repeat_n("--listen=127.0.0.1:0", count);
-            processes.push(ModelServers::start(&binary, listen, &logs).await.unwrap());
+            processes.push(ModelServers::on_free_ports(count, &[], &logs).await.unwrap());
         }
-        let servers = processes.iter().flat_map(ModelServers::servers);
-        let addresses: Vec<_> = servers.map(|server| server.address).collect();
+        let addresses: Vec<_> = processes.iter().flat_map(ModelServers::addresses).collect();
         epp::list_endpoints(scratch.path(), &addresses).unwrap();
-        let launch = ClusterLaunch {
-            replicas: REPLICAS,
-            links: LinkState::Mutual,
-            directory: scratch.path().to_owned(),
-            flags: Vec::new(),
-        };
+        let launch = ClusterLaunch::new(REPLICAS, LinkState::Mutual, scratch.path(), &[]);
         let cluster = TestCluster::start(&launch).await.unwrap();
         for (_, replica) in cluster.running() {
             let known = eventually("loads", WAIT_TIMEOUT, async || {
@@ -69,10 +59,8 @@ impl Stage {
             });
             known.await.unwrap();
         }
-        let envoy =
-            Envoy::start(Bootstrap { retry: Retry::Never, ..Bootstrap::default() }).await.unwrap();
-        let endpoints: Vec<_> = addresses.into_iter().map(EnvoyEndpoint::healthy).collect();
-        envoy.set_model_servers(&endpoints).await.unwrap();
+        let bootstrap = Bootstrap { retry: Retry::Never, ..Bootstrap::default() };
+        let envoy = Envoy::in_front_of(&addresses, bootstrap).await.unwrap();
         envoy.set_pickers(&cluster.pickers()).await.unwrap();
         let others = processes.pop().unwrap();
         let failing = processes.pop().unwrap();
@@ -104,13 +92,8 @@ impl Stage {
 async fn ask(gateway: SocketAddr, number: usize) -> u16 {
     let prompt = format!("{number} ").repeat(200);
     let body = serde_json::json!({"model": "sim/llama", "prompt": prompt, "max_tokens": 2});
-    let request = Request::post("/v1/completions").header("content-type", "application/json");
-    let request = request.body(ScriptedBody::whole(body.to_string())).unwrap();
-    let answer = async {
-        let mut connection = HttpConnection::open(gateway, Protocol::Http1).await?;
-        connection.send(request).await?.whole().await
-    };
-    answer.await.map_or(0, |answer| answer.status.as_u16())
+    let request = client::post("/v1/completions", ScriptedBody::whole(body.to_string()));
+    client::send(gateway, request).await.map_or(0, |answer| answer.status.as_u16())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

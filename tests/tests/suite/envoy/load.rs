@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use convoy_tests::body::ScriptedBody;
-use convoy_tests::client::{ClientError, HttpConnection, Protocol, WholeResponse};
+use convoy_tests::client;
 use convoy_tests::load::RunningLoad;
 use http::Request;
 
@@ -18,7 +18,7 @@ const IN_FLIGHT_MAX: usize = 50;
 pub(super) fn start(gateway: SocketAddr) -> RunningLoad {
     RunningLoad::start(IN_FLIGHT_MAX, move |number| async move {
         let (request, expected) = request(number);
-        match send(gateway, request).await {
+        match client::send(gateway, request).await {
             Ok(answer) if answer.status.as_u16() != 200 => Err(format!("{}", answer.status)),
             Ok(answer) if answer.body != expected => {
                 Err(format!("{} bytes instead of {}", answer.body.len(), expected.len()))
@@ -41,12 +41,4 @@ fn request(number: usize) -> (Request<ScriptedBody>, Bytes) {
     } else {
         (completion(UpstreamAction::Echo, ScriptedBody::chunked(&body, 700)), body)
     }
-}
-
-async fn send(
-    gateway: SocketAddr,
-    request: Request<ScriptedBody>,
-) -> Result<WholeResponse, ClientError> {
-    let mut connection = HttpConnection::open(gateway, Protocol::Http1).await?;
-    connection.send(request).await?.whole().await
 }

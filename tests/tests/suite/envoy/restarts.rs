@@ -50,7 +50,7 @@ impl Route {
 /// Asserts that no request failed, and that each went where it was picked.
 #[track_caller]
 pub(super) fn assert_all_served(sent: &[Sent], entries: &[AccessLogEntry]) {
-    let failures: Vec<_> = sent.iter().filter(|one| one.fault.is_some()).collect();
+    let failures: Vec<_> = sent.iter().filter(|one| one.outcome.is_err()).collect();
     let failed: Vec<_> = entries.iter().filter(|entry| entry.code != 200).collect();
     assert!(
         failures.is_empty(),
@@ -154,7 +154,7 @@ async fn kill_one(flags: &[&str]) -> Losses {
     route.publish().await;
     sleep(STEADY_TIME).await;
     let sent = load.stop().await;
-    let failed = sent.iter().filter(|one| one.fault.is_some()).count();
+    let failed = sent.iter().filter(|one| one.outcome.is_err()).count();
     let losses = Losses::among(route.envoy.logged(sent.len()).await.unwrap());
     let (in_flight, refused, cut) =
         (losses.in_flight.len(), losses.refused.len(), losses.cut.len());

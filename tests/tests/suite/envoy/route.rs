@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use convoy_tests::body::{BodyStep, ScriptedBody};
 use convoy_tests::client::{ClientError, HttpConnection, Protocol, WholeResponse};
-use convoy_tests::envoy::{Bootstrap, Envoy, EnvoyEndpoint};
+use convoy_tests::envoy::{Bootstrap, Envoy};
 use convoy_tests::epp::{self, Epp, EppLaunch};
 use convoy_tests::scratch::ScratchDirectory;
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
@@ -44,9 +44,7 @@ impl Route {
         }
         let addresses: Vec<_> = running.iter().map(Upstream::address).collect();
         epp::list_endpoints(scratch.path(), &addresses).unwrap();
-        let envoy = Envoy::start(bootstrap).await.unwrap();
-        let endpoints: Vec<_> = addresses.into_iter().map(EnvoyEndpoint::healthy).collect();
-        envoy.set_model_servers(&endpoints).await.unwrap();
+        let envoy = Envoy::in_front_of(&addresses, bootstrap).await.unwrap();
         let mut route = Self {
             envoy,
             pickers: Vec::new(),

@@ -9,9 +9,8 @@ use convoy_tests::conversations::{
     Agents, AnswerUsage, Bursts, Chats, PendingRequest, Played, Reply, RequestStyle, Traffic,
     agents, bursts, chats, play, read_answer,
 };
-use convoy_tests::model_server::{
-    ControlCommand, ModelServer, ModelServerStartError, ModelServers,
-};
+use convoy_tests::model_server::{ControlCommand, ModelServer, ModelServers};
+use convoy_tests::processes::ProcessStartError;
 use convoy_tests::scratch::ScratchDirectory;
 use http::Method;
 use serde_json::json;
@@ -49,8 +48,8 @@ fn two_addresses() -> (std::net::IpAddr, std::net::IpAddr) {
 async fn a_command_line_error_is_reported() {
     let logs = ScratchDirectory::new("model-server").unwrap();
     let error = ModelServers::start(binary(), ["--lissten", "x"], logs.path()).await.unwrap_err();
-    let ModelServerStartError::Ended { log_tail } = error else { panic!("{error}") };
-    assert!(log_tail.contains("unknown flag \"--lissten\""), "{log_tail}");
+    let ProcessStartError::Ended { log, .. } = error else { panic!("{error}") };
+    assert!(log.contains("unknown flag \"--lissten\""), "{log}");
 }
 
 #[tokio::test]
@@ -59,8 +58,8 @@ async fn an_address_in_use_is_reported() {
     let logs = ScratchDirectory::new("model-server").unwrap();
     let flags = ["--listen".to_owned(), taken.local_addr().unwrap().to_string()];
     let error = ModelServers::start(binary(), flags, logs.path()).await.unwrap_err();
-    let ModelServerStartError::Ended { log_tail } = error else { panic!("{error}") };
-    assert!(log_tail.contains("cannot listen on 127.0.0.1:"), "{log_tail}");
+    let ProcessStartError::Ended { log, .. } = error else { panic!("{error}") };
+    assert!(log.contains("cannot listen on 127.0.0.1:"), "{log}");
 }
 
 #[test]

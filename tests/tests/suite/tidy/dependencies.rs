@@ -113,7 +113,7 @@ const WALLS: [(&str, &[&str]); 21] = [
     ),
     ("node/eppctl", &["credentials", "kubernetes", "notation", "proto", "system"]),
     ("node", &["epp", "eppctl", "picking", "plugins"]),
-    ("tests", &["prefix-index", "proto"]),
+    ("tests", &["prefix-index", "proto", "system"]),
     (
         "chaos",
         &[

@@ -12,7 +12,7 @@ const LINES_MAX: usize = 800;
 const LONGER: [(&str, &str); 0] = [];
 
 /// Test code that sleeps, and why.
-const SLEEPS: [(&str, &str); 25] = [
+const SLEEPS: [(&str, &str); 26] = [
     ("node/eppctl/src/bench/precise_timer.rs", "it schedules a load"),
     ("node/epp/src/pool/file/tests.rs", "polls until the file was read"),
     ("node/epp/src/metrics_port/page.rs", "a slow page, while others are requested"),
@@ -23,6 +23,7 @@ const SLEEPS: [(&str, &str); 25] = [
     ("tests/src/conversations/play.rs", "requests are due at certain times"),
     ("tests/src/conversations/tests.rs", "a slow server, under paused time"),
     ("tests/src/demo/traffic.rs", "clients wait before a retry"),
+    ("tests/src/deployment.rs", "endpoint discovery is delayed"),
     ("tests/src/figures/agreeing.rs", "a load is measured for a certain time"),
     ("tests/src/figures/caching.rs", "restarts of servers have to reach all replicas"),
     ("tests/src/figures/crowd.rs", "the cost of a certain time is measured"),

@@ -1,27 +1,17 @@
 //! Chats through a cluster: replicas with a gateway each, and simulated model servers.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use convoy_tests::body::ScriptedBody;
-use convoy_tests::client::{HttpConnection, Protocol};
-use convoy_tests::cluster::{ClusterLaunch, LinkState, TestCluster};
-use convoy_tests::conversations::{
-    ChatAnswer, Chats, PendingRequest, RoundResult, Rounds, chats, read_answer,
-};
-use convoy_tests::envoy::{Bootstrap, Envoy, EnvoyEndpoint};
-use convoy_tests::model_server::ModelServers;
+use convoy_tests::cluster::{LinkState, TestCluster};
+use convoy_tests::conversations::{Chats, RoundResult, Rounds, chats};
+use convoy_tests::deployment::TestPool;
+use convoy_tests::envoy::{Bootstrap, Envoy};
+use convoy_tests::epp::metric;
 use convoy_tests::processes::eventually;
-use convoy_tests::scratch::ScratchDirectory;
-use convoy_tests::{
-    binaries,
-    epp::{self, metric},
-};
-use tokio::time::timeout;
 
 const SERVERS: u8 = 4;
 
-/// How long a response may take, and the detection of a lost leader.
+/// How long it may take to know all loads, and to notice a lost leader.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The share of a conversation's cached tokens that the next turn has to find. Without a shared index it is a quarter,
@@ -44,36 +34,23 @@ const CHATS: Chats = Chats {
 pub(super) struct ChatCluster {
     gateways: Vec<Envoy>,
     pub(super) cluster: TestCluster,
-    _servers: ModelServers,
     chats: Rounds,
-    _scratch: ScratchDirectory,
+    _pool: TestPool,
 }
 
 impl ChatCluster {
     /// Starts the replicas, and sends the first turn of each chat, which finds nothing cached.
     pub(super) async fn of(replicas: usize) -> Self {
-        let scratch = ScratchDirectory::new("stage").unwrap();
-        let binary = binaries::model_server().unwrap();
-        let listen = ["--listen=127.0.0.1:0"; SERVERS as usize];
-        let servers = ModelServers::start(&binary, listen, scratch.path()).await.unwrap();
-        let addresses: Vec<_> = servers.servers().iter().map(|server| server.address).collect();
-        epp::list_endpoints(scratch.path(), &addresses).unwrap();
-        let launch = ClusterLaunch {
-            replicas,
-            links: LinkState::Mutual,
-            directory: scratch.path().to_owned(),
-            flags: vec!["--drain-timeout=1s".to_owned(), "--reform-after=10s".to_owned()],
-        };
-        let cluster = TestCluster::start(&launch).await.unwrap();
-        let endpoints: Vec<_> = addresses.into_iter().map(EnvoyEndpoint::healthy).collect();
-        let mut gateways = Vec::new();
+        let pool = TestPool::start("stage", SERVERS.into(), &[]).await.unwrap();
+        let flags = ["--drain-timeout=1s", "--reform-after=10s"];
+        let cluster =
+            TestCluster::start(&pool.launch(replicas, LinkState::Mutual, &flags)).await.unwrap();
+        let (servers, mut gateways) = (pool.servers.addresses(), Vec::new());
         for _ in 0..replicas {
-            let gateway = Envoy::start(Bootstrap::default()).await.unwrap();
-            gateway.set_model_servers(&endpoints).await.unwrap();
-            gateways.push(gateway);
+            gateways.push(Envoy::in_front_of(&servers, Bootstrap::default()).await.unwrap());
         }
         let chats = Rounds::new("sim/llama", chats(1, &CHATS));
-        let mut chats = Self { gateways, cluster, _servers: servers, chats, _scratch: scratch };
+        let mut chats = Self { gateways, cluster, chats, _pool: pool };
         chats.publish().await;
         chats.know_loads().await;
         chats.round(&(0..replicas).collect::<Vec<_>>()).await;
@@ -136,10 +113,8 @@ impl ChatCluster {
     /// Sends the next turn of each chat.
     async fn round(&mut self, replicas: &[usize]) -> RoundResult {
         let gateways = &self.gateways;
-        let round = self.chats.next(async |request| {
-            let through = replicas[(request.client + request.turn) % replicas.len()];
-            let answer = ask(&gateways[through], request).await;
-            Ok::<_, Infallible>((answer.text, answer.usage.unwrap()))
+        let round = self.chats.next(|request| {
+            gateways[replicas[(request.client + request.turn) % replicas.len()]].address()
         });
         round.await.unwrap()
     }
@@ -150,18 +125,4 @@ impl ChatCluster {
             self.gateways[position].set_pickers(&[replica.ports().extproc]).await.unwrap();
         }
     }
-}
-
-async fn ask(gateway: &Envoy, request: PendingRequest) -> ChatAnswer {
-    let answer = async {
-        let mut connection =
-            HttpConnection::open(gateway.address(), Protocol::Http1).await.unwrap();
-        let sent = http::Request::post(request.path).header("content-type", "application/json");
-        let sent = sent.body(ScriptedBody::whole(request.body)).unwrap();
-        connection.send(sent).await.unwrap().whole().await.unwrap()
-    };
-    let whole = timeout(WAIT_TIMEOUT, answer).await.unwrap();
-    let text = String::from_utf8_lossy(&whole.body);
-    assert_eq!(whole.status.as_u16(), 200, "{text}");
-    read_answer(&whole.body).unwrap()
 }

@@ -1,9 +1,7 @@
 //! Claims about a roll-out from the previous release to this version: replicas of both are one cluster.
 
-use std::path::PathBuf;
-
 use convoy_tests::binaries;
-use convoy_tests::cluster::TestCluster;
+use convoy_tests::cluster::{PickerProgram, TestCluster};
 use convoy_tests::envoy::Bootstrap;
 use tokio::time::sleep;
 
@@ -15,7 +13,7 @@ use super::under_load::{launch, publish, restart};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_roll_out_and_a_rollback_lose_no_request_and_no_index() {
-    let previous: PathBuf = binaries::previous_epp().unwrap();
+    let previous = PickerProgram::Convoy(binaries::previous_epp().unwrap());
     binaries::epp().unwrap();
     let route = Route::start(Bootstrap::default(), 0, 4, &FLAGS).await;
     let mut launch = launch(&route);
@@ -23,7 +21,7 @@ async fn a_roll_out_and_a_rollback_lose_no_request_and_no_index() {
     launch.flags.push("--reform-after=10m".to_owned());
     let mut cluster = TestCluster::stopped(&launch).unwrap();
     for position in 0..3 {
-        cluster.set_binary(position, Some(previous.clone())).unwrap();
+        cluster.set_program(position, previous.clone()).unwrap();
     }
     cluster.start_missing().await.unwrap();
     publish(&route, &cluster).await;
@@ -34,11 +32,11 @@ async fn a_roll_out_and_a_rollback_lose_no_request_and_no_index() {
     sleep(STEADY_TIME).await;
     // The leader goes last, so that this version follows the previous one and then leads it.
     for position in [leader + 1, leader + 2, leader].map(|one| one % 3) {
-        cluster.set_binary(position, None).unwrap();
+        cluster.set_program(position, PickerProgram::Current).unwrap();
         restart(&route, &mut cluster, position).await;
     }
     for position in 0..3 {
-        cluster.set_binary(position, Some(previous.clone())).unwrap();
+        cluster.set_program(position, previous.clone()).unwrap();
         restart(&route, &mut cluster, position).await;
     }
     sleep(STEADY_TIME).await;
@@ -53,11 +51,13 @@ async fn a_roll_out_and_a_rollback_lose_no_request_and_no_index() {
 
 #[tokio::test]
 async fn each_release_finds_the_prompts_that_the_other_one_sent() {
-    let previous = binaries::previous_epp().unwrap();
+    let previous = PickerProgram::Convoy(binaries::previous_epp().unwrap());
     let mut chats = ChatCluster::of(3).await;
-    for (binary, when) in [(Some(previous), "after a rollback"), (None, "after a roll-out")] {
+    for (program, when) in
+        [(previous, "after a rollback"), (PickerProgram::Current, "after a roll-out")]
+    {
         for position in 0..3 {
-            chats.cluster.set_binary(position, binary.clone()).unwrap();
+            chats.cluster.set_program(position, program.clone()).unwrap();
             chats.cluster.terminate(position).unwrap().ended().await.unwrap();
             chats.start_missing().await;
             chats.cluster.agreed().await.unwrap();
