@@ -42,15 +42,15 @@ Usage: cargo chaos COMMAND
       Runs one history, and prints what happened in it. The same seed makes the same history.
 
   faults [--minutes M] [--count N] [--replicas N] [--seed S] [--picker PROGRAM]
-      Starts replicas, Envoy and simulated model servers on this machine, and has one fault after
-      the other happen to them under load, for five minutes by default. Without a seed, it draws
+      Starts replicas, Envoy and simulated model servers on this machine, and causes one fault after
+      the other under load, for five minutes by default. Without a seed, it draws
       one, and prints the command that repeats it. PROGRAM is another picker that starts with
       llm-d-router's flags.
 
   cluster --namespace NAME [--minutes M] [--count N] [--seed S] [--yes]
           [--gateway HOST:PORT --model MODEL [--host NAME]] [--only FAULT,...]
           [--workload NAME] [--model-servers SELECTOR] [--context NAME] [--kubeconfig FILE]
-      Has faults happen to a picker in Kubernetes, for ten minutes by default. It says which, and
+      Causes faults in a picker in Kubernetes, for ten minutes by default. It says which, and
       asks first.
 
   traffic TRACE [--config-file FILE]... [--speed X] [--replicas N] [--servers N]

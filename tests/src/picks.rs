@@ -13,6 +13,9 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
+/// The model of requests that name no other.
+const MODEL: &str = "sim/llama";
+
 /// A connection to a picker that serves without TLS.
 #[derive(Debug)]
 pub struct PickClient(ExternalProcessorClient<Channel>);
@@ -37,7 +40,7 @@ impl PickClient {
 
     /// Asks for a pick for one completion, and waits for the first message of the answer.
     pub async fn pick(&self, request_id: &str, prompt: &str) -> Result<(), PickError> {
-        let messages = request(&[("x-request-id", request_id)], prompt);
+        let messages = request(MODEL, &[("x-request-id", request_id)], prompt);
         let answers = self.0.clone().process(stream::iter(messages)).await?;
         answers.into_inner().message().await?.map(drop).ok_or(PickError::Unanswered)
     }
@@ -50,7 +53,7 @@ impl PickClient {
     ) -> Result<UnansweredRequest, PickError> {
         let (sender, rest) = mpsc::unbounded_channel();
         let rest = stream::unfold(rest, async |mut rest| Some((rest.recv().await?, rest)));
-        let messages = stream::iter(request(headers, prompt)).chain(rest);
+        let messages = stream::iter(request(MODEL, headers, prompt)).chain(rest);
         let mut answers = self.0.clone().process(messages).await?.into_inner();
         answers.message().await?.ok_or(PickError::Unanswered)?;
         Ok(UnansweredRequest { sender, answers })
@@ -63,7 +66,7 @@ impl PickClient {
         model: &str,
         prompt: &str,
     ) -> Result<String, PickError> {
-        let messages = request_to(model, &[("x-session-id", session)], prompt);
+        let messages = request(model, &[("x-session-id", session)], prompt);
         let mut answers = self.0.clone().process(stream::iter(messages)).await?.into_inner();
         while let Some(answer) = answers.message().await? {
             match answer.response {
@@ -106,11 +109,7 @@ impl UnansweredRequest {
 }
 
 /// The messages of one completion.
-fn request(headers: &[(&str, &str)], prompt: &str) -> [ProcessingRequest; 2] {
-    request_to("sim/llama", headers, prompt)
-}
-
-fn request_to(model: &str, headers: &[(&str, &str)], prompt: &str) -> [ProcessingRequest; 2] {
+fn request(model: &str, headers: &[(&str, &str)], prompt: &str) -> [ProcessingRequest; 2] {
     let header = |(key, value): (&str, &str)| HeaderValue {
         key: key.to_owned(),
         raw_value: value.to_owned().into(),

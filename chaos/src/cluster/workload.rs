@@ -90,7 +90,7 @@ impl PickerWorkload {
         self.patch(client, namespace, &json!({ "spec": { "template": template } })).await
     }
 
-    /// Has one replica fewer run, until [`Self::scale_back`].
+    /// Runs one replica fewer, until [`Self::scale_back`].
     pub(super) async fn scale_down(
         &self,
         client: &Client,
@@ -104,7 +104,7 @@ impl PickerWorkload {
         self.patch(client, namespace, &change).await
     }
 
-    /// Has as many replicas run as before [`Self::scale_down`], by whichever process it was done.
+    /// Runs as many replicas as before [`Self::scale_down`], by whichever process it was done.
     pub(super) async fn scale_back(
         &self,
         client: &Client,

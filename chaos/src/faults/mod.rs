@@ -1,4 +1,4 @@
-//! Has faults happen to running replicas, one after the other and under load, and reports what became of the requests.
+//! Causes faults in running replicas, one after the other and under load, and reports what became of the requests.
 
 mod fault_report;
 
@@ -42,7 +42,7 @@ pub trait FaultTarget {
     /// Draws one fault of each kind that can happen.
     fn draw(&self, random: &mut fastrand::Rng) -> Vec<Self::Fault>;
 
-    /// Has a fault happen and end.
+    /// Causes a fault, and ends it.
     fn cause(
         &mut self,
         fault: &Self::Fault,
@@ -55,7 +55,7 @@ pub trait FaultTarget {
     fn violations(&mut self) -> Vec<String>;
 }
 
-/// Has one fault after the other happen under load, each kind once before any comes again. `progress` hears of each as
+/// Causes one fault after the other under load, each kind once before any comes again. `progress` hears of each as
 /// it is over.
 pub async fn run<T: FaultTarget>(
     target: &mut T,
@@ -89,7 +89,7 @@ pub async fn run<T: FaultTarget>(
     reports
 }
 
-/// Has one fault happen, and waits until the replicas have got over it.
+/// Causes one fault, and waits until the replicas have recovered.
 async fn run_fault<T: FaultTarget>(
     target: &mut T,
     fault: &T::Fault,

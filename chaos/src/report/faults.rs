@@ -92,9 +92,9 @@ fn time_line(faults: &[FaultReport]) -> String {
     let mut failures = String::new();
     for report in faults {
         let (x, width) = (report.at_s / end_s * 1000.0, (report.took_s / end_s * 1000.0).max(1.0));
-        shades += &rectangle((x, width), (0.0, 100.0), "var(--shade)");
+        shades += &rectangle(x, width, 0.0, 100.0, "var(--shade)");
         let failed = u32::try_from(report.failed_requests()).unwrap_or(u32::MAX);
-        failures += &rectangle((x, width), (0.0, f64::from(failed).min(100.0)), "var(--bad)");
+        failures += &rectangle(x, width, 0.0, f64::from(failed).min(100.0), "var(--bad)");
     }
     let charts = [
         ("Cached share", ["100 %", "50 %", "0 %"], bars(faults, end_s, cached)),
@@ -130,17 +130,17 @@ fn bars(faults: &[FaultReport], end_s: f64, value: impl Fn(&PhaseFigures) -> (f6
         ];
         for (from_s, lasts_s, phase) in phases.into_iter().filter(|(.., phase)| 0 < phase.served) {
             let (low, high) = value(phase);
-            let at = (from_s.max(0.0) / end_s * 1000.0, lasts_s / end_s * 1000.0);
-            drawn += &rectangle(at, (0.0, low), "var(--bar)");
+            let (x, width) = (from_s.max(0.0) / end_s * 1000.0, lasts_s / end_s * 1000.0);
+            drawn += &rectangle(x, width, 0.0, low, "var(--bar)");
             if low < high {
-                drawn += &rectangle(at, (low, high), "var(--pale)");
+                drawn += &rectangle(x, width, low, high, "var(--pale)");
             }
         }
     }
     drawn
 }
 
-fn rectangle((x, width): (f64, f64), (from, to): (f64, f64), fill: &str) -> String {
+fn rectangle(x: f64, width: f64, from: f64, to: f64, fill: &str) -> String {
     let (y, height) = (100.0 - to, to - from);
     format!(
         "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" fill=\"{fill}\"/>"

@@ -38,7 +38,7 @@ const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Older loads are unknown, as by default.
 const LOAD_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// Between two looks at requests that wait, as the dispatcher has them.
+/// Between two looks at requests that wait, as in the dispatcher.
 const DISPATCH_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Tokens in a block of an engine.
@@ -262,7 +262,7 @@ impl TrafficPlay {
                 && let Some((number, request)) = arrivals.next()
             {
                 let is_counted = times.counts(request);
-                self.send((number, is_counted), request, traffic.prompt(request))?;
+                self.send(number, is_counted, request, traffic.prompt(request))?;
             }
             self.go_on();
             self.give_up(next);
@@ -281,7 +281,8 @@ impl TrafficPlay {
     /// Sends a request through one replica after the other, as gateways do.
     fn send(
         &mut self,
-        (number, is_counted): (usize, bool),
+        number: usize,
+        is_counted: bool,
         recorded: &RecordedRequest,
         prompt: String,
     ) -> io::Result<()> {
@@ -290,8 +291,8 @@ impl TrafficPlay {
         self.report.requests += 1;
         self.report.tokens += (recorded.input_tokens + recorded.output_tokens) as u64;
         self.deadlines.extend(self.deadline.map(|deadline| Instant::now() + deadline));
-        let answer = (recorded.output_tokens, is_counted);
-        let sent = StreamedRequest::send(replica, prompt, answer, context)?;
+        let sent =
+            StreamedRequest::send(replica, prompt, recorded.output_tokens, is_counted, context)?;
         self.on_sent(sent);
         Ok(())
     }
@@ -314,7 +315,7 @@ impl TrafficPlay {
         }
     }
 
-    /// Has clients disconnect that got no part of their answer in time.
+    /// Disconnects the clients that got no part of their answer in time.
     fn give_up(&mut self, now: Instant) {
         let Some(deadline) = self.deadline else { return };
         let due = self.deadlines.iter().take_while(|at| **at <= now).count();

@@ -8,10 +8,9 @@ use convoy_tests::model_server::command_line::{self, HELP, ServerInvocation, Ser
 use serde_json::json;
 use tokio::task::JoinSet;
 
-/// Enough for 16 busy servers in one process, and leaves processors for others.
-const THREADS: usize = 2;
-
-fn main() -> ExitCode {
+// Two threads are enough for 16 busy servers in one process, and leave processors for others.
+#[tokio::main(worker_threads = 2)]
+async fn main() -> ExitCode {
     let plan = match command_line::read(std::env::args().skip(1)) {
         Ok(ServerInvocation::Serve(plan)) => plan,
         Ok(ServerInvocation::Help) => return say(HELP.trim_end()),
@@ -20,12 +19,7 @@ fn main() -> ExitCode {
     if plan.exit_with_parent {
         std::thread::spawn(exit_when_input_ends);
     }
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
-    match runtime {
-        Ok(runtime) => runtime.block_on(serve(*plan)),
-        Err(error) => fail(&error),
-    }
+    serve(*plan).await
 }
 
 async fn serve(plan: ServerPlan) -> ExitCode {

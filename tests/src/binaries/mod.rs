@@ -12,7 +12,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::{env, io};
 
 pub use previous::previous_epp;
-use serde::Deserialize;
+use serde_json::Value;
 
 /// Where this program was built.
 #[derive(Debug, PartialEq, Eq)]
@@ -141,20 +141,10 @@ fn selection(profile: &str) -> &'static [&'static str] {
 
 /// Finds the path of `binary` in cargo's messages, of which each line is a JSON object.
 fn executable(messages: &str, binary: &str) -> Option<PathBuf> {
-    #[derive(Deserialize)]
-    struct Artifact {
-        target: Target,
-        executable: Option<PathBuf>,
-    }
-    #[derive(Deserialize)]
-    struct Target {
-        name: String,
-    }
-    messages
-        .lines()
-        .filter_map(|line| serde_json::from_str::<Artifact>(line).ok())
-        .find(|artifact| artifact.target.name == binary)?
-        .executable
+    let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let artifact =
+        messages.find(|one| one.pointer("/target/name").is_some_and(|it| it == binary))?;
+    artifact.get("executable")?.as_str().map(PathBuf::from)
 }
 
 impl BuildLocation {

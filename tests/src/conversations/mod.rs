@@ -8,23 +8,19 @@
 //!
 //! Equal seeds give equal requests, as long as the responses are equal.
 
-mod agents;
 mod answer;
-mod bursts;
-mod chats;
+mod plans;
 mod play;
 mod rounds;
 mod text;
 mod traffic;
 
-pub use agents::{Agents, agents};
 pub use answer::{AnswerUsage, AskError, ChatAnswer, CompleteAnswer, ask, read_answer};
-pub use bursts::{Bursts, bursts};
-pub use chats::{Chats, chats};
+pub use plans::{Agents, Bursts, Chats, ClientPlan, FollowUp, agents, bursts, chats};
 pub use play::{Played, Reply, play};
 pub use rounds::{RoundResult, Rounds};
 pub use text::Text;
-pub use traffic::{ClientPlan, FollowUp, PendingRequest, RequestId, RequestStyle, Traffic};
+pub use traffic::{PendingRequest, RequestId, RequestStyle, Traffic};
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::answer::AskError;
-use super::traffic::{ClientPlan, PendingRequest, RequestStyle, Traffic};
+use super::plans::ClientPlan;
+use super::traffic::{PendingRequest, RequestStyle, Traffic};
 
 /// How long a response may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::traffic::count;
+use super::plans::count;
 use super::*;
 
 /// Runs `traffic` with immediate responses. Returns the requests and their bodies in order.
@@ -76,7 +76,7 @@ fn a_burst_shares_a_text_that_no_other_burst_has() {
 
 #[test]
 fn branches_of_an_agent_continue_the_same_answer() {
-    let one = Agents { kinds: 1, tasks_per_kind: 1, branches: (2, 2), ..Agents::default() };
+    let one = Agents { kinds: 1, tasks_per_kind: 1, branches: 2..=2, ..Agents::default() };
     let steps = run(traffic(agents(5, &one)));
     assert_eq!(steps.len(), 1 + 2 + 4 + 8);
     let root = contents(&steps[0].1);

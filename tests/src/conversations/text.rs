@@ -1,6 +1,7 @@
 //! Text of a given length from a seed, different for each seed.
 
 use std::fmt::Write;
+use std::ops::RangeInclusive;
 
 /// A text that is generated when it is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,9 +20,9 @@ const WORDS: [&str; 48] = [
 ];
 
 impl Text {
-    /// Draws a text of some length between `shortest` and `longest` bytes.
-    pub(super) fn draw(random: &mut fastrand::Rng, (shortest, longest): (usize, usize)) -> Self {
-        Self { seed: random.u64(..), bytes: random.usize(shortest..=longest.max(shortest)) }
+    /// Draws a text of some length within `bytes`.
+    pub(super) fn draw(random: &mut fastrand::Rng, bytes: &RangeInclusive<usize>) -> Self {
+        Self { seed: random.u64(..), bytes: random.usize(bytes.clone()) }
     }
 
     /// Generates the text: ASCII, without characters that JSON escapes.

@@ -1,7 +1,6 @@
 //! The schedule of traffic: when each request is due, and which requests follow its response.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,42 +9,10 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::answer::{AskError, CompleteAnswer, ask};
+use super::plans::{ClientPlan, FollowUp, count};
 use super::text::Text;
 use crate::body::ScriptedBody;
 use crate::client;
-
-/// The requests of one client: the first ones, each with those that follow it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientPlan {
-    /// The client's name in messages: `chat 3 of group 1`.
-    pub name: String,
-    /// When the client starts, since the start of the traffic.
-    pub begins: Duration,
-    /// The system prompt of every request.
-    pub system: Option<Text>,
-    /// The seed and the number of the tools that every request describes.
-    pub tools: Option<(u64, usize)>,
-    pub first: Vec<FollowUp>,
-}
-
-impl ClientPlan {
-    /// The number of its requests.
-    pub fn requests(&self) -> usize {
-        count(&self.first)
-    }
-}
-
-/// A request that follows the start or a response.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FollowUp {
-    /// The time since the start or the response.
-    pub after: Duration,
-    /// The message of the user or of a tool.
-    pub text: Text,
-    pub max_tokens: u32,
-    /// The requests that follow its response.
-    pub then: Vec<FollowUp>,
-}
 
 /// The API that requests are written for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -127,8 +94,7 @@ pub struct Traffic {
     stream: bool,
     clients: Vec<TrafficClient>,
     /// By time; the number orders requests that are due at the same time.
-    due: BinaryHeap<Reverse<(Duration, u64)>>,
-    waiting: BTreeMap<u64, WaitingClient>,
+    due: BTreeMap<(Duration, u64), WaitingClient>,
     open: BTreeMap<RequestId, Open>,
     queued: u64,
     taken: u64,
@@ -142,8 +108,7 @@ impl Traffic {
             style,
             stream,
             clients: Vec::with_capacity(plans.len()),
-            due: BinaryHeap::new(),
-            waiting: BTreeMap::new(),
+            due: BTreeMap::new(),
             open: BTreeMap::new(),
             queued: 0,
             taken: 0,
@@ -163,17 +128,13 @@ impl Traffic {
 
     /// When the next request is due; `None` if there is none, or it waits for a response.
     pub fn next_due(&self) -> Option<Duration> {
-        self.due.peek().map(|Reverse((due, _))| *due)
+        self.due.keys().next().map(|(due, _)| *due)
     }
 
     /// The next request, if it is due at `now`.
     pub fn take_due(&mut self, now: Duration) -> Option<PendingRequest> {
-        let Reverse((due, queued)) = *self.due.peek()?;
-        if now < due {
-            return None;
-        }
-        self.due.pop();
-        let WaitingClient { client, turn, before, then } = self.waiting.remove(&queued)?;
+        let next = self.due.first_entry().filter(|next| next.key().0 <= now)?;
+        let ((due, _), WaitingClient { client, turn, before, then }) = next.remove_entry();
         let id = RequestId(self.taken);
         self.taken += 1;
         let said = Arc::new(Transcript { role: "user", text: then.text.write().into(), before });
@@ -211,8 +172,7 @@ impl Traffic {
     }
 
     fn queue(&mut self, now: Duration, waiting: WaitingClient) {
-        self.due.push(Reverse((now + waiting.then.after, self.queued)));
-        self.waiting.insert(self.queued, waiting);
+        self.due.insert((now + waiting.then.after, self.queued), waiting);
         self.queued += 1;
     }
 
@@ -248,11 +208,6 @@ impl Traffic {
         }
         body.to_string().into()
     }
-}
-
-/// The number of requests in `branches`.
-pub(super) fn count(branches: &[FollowUp]) -> usize {
-    branches.iter().map(|branch| 1 + count(&branch.then)).sum()
 }
 
 /// The length of a tool's description.

@@ -33,11 +33,11 @@ pub(super) fn draw(seed: u64) -> Vec<ClientPlan> {
 const CHATS: Chats = Chats {
     groups: 8,
     chats_per_group: 3,
-    system_bytes: (4 << 10, 6 << 10),
-    turns: (4, 6),
-    user_bytes: (400, 1600),
-    answer_tokens: (20, 60),
-    thinking: (Duration::from_millis(50), Duration::from_millis(250)),
+    system_bytes: 4 << 10..=6 << 10,
+    turns: 4..=6,
+    user_bytes: 400..=1600,
+    answer_tokens: 20..=60,
+    thinking: Duration::from_millis(50)..=Duration::from_millis(250),
     arriving: Duration::from_secs(12),
 };
 

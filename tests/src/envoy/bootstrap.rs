@@ -5,12 +5,12 @@
 //! Envoy watches. Istio's metadata exchange, ALPN and statistics filters and localities are left out: upstream Envoy
 //! lacks them, and no test depends on them.
 
-mod clusters;
-mod listener;
-
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
+
+use super::access_log;
+use super::message::{extension, typed, with};
 
 /// The cluster of picker replicas, by the name Istio gives it.
 pub const PICKER_CLUSTER: &str = "outbound|9002||epp.ns.svc.cluster.local";
@@ -163,10 +163,10 @@ impl Bootstrap {
                 {"name": "admin", "admin_layer": {}}
             ]},
             "static_resources": {
-                "listeners": [listener::render(self, files)],
+                "listeners": [listener(self, files)],
                 "clusters": [
-                    clusters::pickers(self, &files.pickers),
-                    clusters::model_servers(&files.model_servers)
+                    pickers(self, &files.pickers),
+                    model_servers(&files.model_servers)
                 ]
             }
         })
@@ -175,6 +175,293 @@ impl Bootstrap {
 
 fn any_port() -> Value {
     json!({"socket_address": {"address": "127.0.0.1", "port_value": 0}})
+}
+
+/// The filter's name, which is also the key of the route's override.
+const EXT_PROC: &str = "envoy.filters.http.ext_proc";
+
+/// The gateway's listener: one route to the pool, and the `ext_proc` filter that calls the picker.
+fn listener(bootstrap: Bootstrap, files: &EnvoyFiles) -> Value {
+    let manager = json!({
+        "stat_prefix": "outbound_0.0.0.0_8080",
+        "codec_type": "AUTO",
+        "use_remote_address": true,
+        "normalize_path": true,
+        "path_with_escaped_slashes_action": "KEEP_UNCHANGED",
+        "stream_idle_timeout": "0s",
+        "upgrade_configs": [{"upgrade_type": "websocket"}],
+        "access_log": [access_log::sink(&files.access_log)],
+        "route_config": {
+            "name": "http.8080",
+            "validate_clusters": false,
+            "ignore_port_in_host_matching": true,
+            "virtual_hosts": [{
+                "name": "*:8080",
+                "domains": ["*"],
+                "include_request_attempt_count": true,
+                "routes": [route(bootstrap)]
+            }]
+        },
+        "http_filters": http_filters(bootstrap.filters)
+    });
+    json!({
+        "name": "gateway",
+        "address": any_port(),
+        "filter_chains": [{"filters": [extension(
+            "envoy.filters.network.http_connection_manager",
+            "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
+            manager
+        )]}]
+    })
+}
+
+fn route(bootstrap: Bootstrap) -> Value {
+    let action = json!({
+        "cluster": MODEL_SERVER_CLUSTER,
+        "timeout": "0s",
+        "max_grpc_timeout": "0s",
+        "cluster_not_found_response_code": "INTERNAL_SERVER_ERROR"
+    });
+    let action = match bootstrap.retry {
+        Retry::Twice => with(action, "retry_policy", retry_policy()),
+        Retry::Never => action,
+    };
+    let route = json!({"name": "ns.route.0", "match": {"prefix": "/"}, "route": action});
+    match bootstrap.routing {
+        Routing::Picker => {
+            with(route, "typed_per_filter_config", json!({EXT_PROC: picker_override(bootstrap)}))
+        }
+        Routing::RoundRobin => route,
+    }
+}
+
+/// Istio's default. It retries the model server only, never the picker.
+fn retry_policy() -> Value {
+    json!({
+        "retry_on": "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes",
+        "num_retries": 2,
+        "host_selection_retry_max_attempts": 5,
+        "retry_host_predicate": [extension(
+            "envoy.retry_host_predicates.previous_hosts",
+            "envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate",
+            json!({})
+        )]
+    })
+}
+
+/// The override that makes the listener's filter call the picker on this route.
+fn picker_override(bootstrap: Bootstrap) -> Value {
+    let picker = json!({"cluster_name": PICKER_CLUSTER});
+    let picker = match bootstrap.authority {
+        AuthorityHeader::ClusterName => picker,
+        AuthorityHeader::Plain => with(picker, "authority", json!("epp")),
+    };
+    let overrides = json!({
+        "failure_mode_allow": match bootstrap.failure_mode {
+            FailureMode::Close => false,
+            FailureMode::Open => true,
+        },
+        "grpc_service": {"envoy_grpc": picker},
+        "processing_mode": {
+            "request_header_mode": "SEND",
+            "request_body_mode": body_mode(bootstrap.request_body),
+            "request_trailer_mode": "SEND",
+            "response_header_mode": "SEND",
+            "response_body_mode": body_mode(bootstrap.response_body),
+            "response_trailer_mode": "SEND"
+        }
+    });
+    typed(
+        "envoy.extensions.filters.http.ext_proc.v3.ExtProcPerRoute",
+        json!({"overrides": overrides}),
+    )
+}
+
+fn body_mode(mode: BodySendMode) -> &'static str {
+    match mode {
+        BodySendMode::FullDuplexStreamed => "FULL_DUPLEX_STREAMED",
+        BodySendMode::Buffered => "BUFFERED",
+        BodySendMode::Streamed => "STREAMED",
+        BodySendMode::None => "NONE",
+    }
+}
+
+fn http_filters(filters: Filters) -> Vec<Value> {
+    let count = match filters {
+        Filters::One => 1,
+        Filters::TwoOfOneName => 2,
+    };
+    let mut chain = vec![ext_proc(); count];
+    chain.extend([
+        extension(
+            "envoy.filters.http.grpc_stats",
+            "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig",
+            json!({"emit_filter_state": true, "stats_for_all_methods": false}),
+        ),
+        extension(
+            "envoy.filters.http.fault",
+            "envoy.extensions.filters.http.fault.v3.HTTPFault",
+            json!({}),
+        ),
+        extension(
+            "envoy.filters.http.cors",
+            "envoy.extensions.filters.http.cors.v3.Cors",
+            json!({}),
+        ),
+        extension(
+            "envoy.filters.http.router",
+            "envoy.extensions.filters.http.router.v3.Router",
+            json!({}),
+        ),
+    ]);
+    chain
+}
+
+/// The listener's filter: it is idle, with a cluster that does not exist, until a route overrides it. Routes inherit only
+/// `message_timeout` and `metadata_options`.
+fn ext_proc() -> Value {
+    extension(
+        EXT_PROC,
+        "envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor",
+        json!({
+            "grpc_service": {"envoy_grpc": {"cluster_name": "dummy"}, "timeout": "10s"},
+            "failure_mode_allow": true,
+            "processing_mode": {"request_header_mode": "SKIP", "response_header_mode": "SKIP"},
+            "message_timeout": "1000s",
+            "metadata_options": {
+                "receiving_namespaces": {"untyped": ["envoy.lb"]},
+                "forwarding_namespaces": {"untyped": ["envoy.lb"]}
+            }
+        }),
+    )
+}
+
+/// The picker's cluster: an ordinary Service, balanced by least request.
+fn pickers(bootstrap: Bootstrap, endpoints: &Path) -> Value {
+    let mut cluster = discovered(PICKER_CLUSTER, endpoints);
+    cluster.insert("lb_policy".into(), "LEAST_REQUEST".into());
+    let keepalive = match bootstrap.detection {
+        Detection::Discovery => json!({}),
+        Detection::Tuned | Detection::TunedForSeveral => {
+            cluster.extend(tuned(bootstrap.detection));
+            json!({"connection_keepalive": {"interval": "1s", "timeout": "1s"}})
+        }
+    };
+    let protocol = json!({"explicit_http_config": {"http2_protocol_options": keepalive}});
+    let protocol = match bootstrap.transport {
+        PickerTransport::Plaintext => protocol,
+        PickerTransport::Tls => {
+            cluster.insert("transport_socket".into(), tls());
+            with(protocol, "upstream_http_protocol_options", json!({"auto_sni": true}))
+        }
+    };
+    let name = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
+    let options = json!({name: typed(name, protocol)});
+    cluster.insert("typed_extension_protocol_options".into(), options);
+    Value::Object(cluster)
+}
+
+/// The model servers' cluster: the pick in the `envoy.lb` metadata chooses the server. Without one, or if its address is
+/// unknown, round robin does.
+fn model_servers(endpoints: &Path) -> Value {
+    let mut cluster = discovered(MODEL_SERVER_CLUSTER, endpoints);
+    cluster.insert("lb_policy".into(), "CLUSTER_PROVIDED".into());
+    let picked = json!({"key": "envoy.lb", "path": [{"key": "x-gateway-destination-endpoint"}]});
+    let served =
+        json!({"key": "envoy.lb", "path": [{"key": "x-gateway-destination-endpoint-served"}]});
+    let round_robin = policy(&extension(
+        "envoy.load_balancing_policies.round_robin",
+        "envoy.extensions.load_balancing_policies.round_robin.v3.RoundRobin",
+        json!({}),
+    ));
+    let override_host = policy(&extension(
+        "envoy.load_balancing_policies.override_host",
+        "envoy.extensions.load_balancing_policies.override_host.v3.OverrideHost",
+        json!({
+            "override_host_sources": [{"metadata": picked}],
+            "selected_host_key": served,
+            "fallback_policy": round_robin
+        }),
+    ));
+    cluster.insert("load_balancing_policy".into(), override_host);
+    Value::Object(cluster)
+}
+
+/// The fields of both clusters: endpoints from the file `endpoints`, and Istio's defaults.
+fn discovered(name: &str, endpoints: &Path) -> Map<String, Value> {
+    let unlimited = json!({
+        "max_connections": u32::MAX,
+        "max_pending_requests": u32::MAX,
+        "max_requests": u32::MAX,
+        "max_retries": u32::MAX,
+        "track_remaining": true
+    });
+    let settings = [
+        ("name", json!(name)),
+        ("type", json!("EDS")),
+        ("eds_cluster_config", {
+            json!({"eds_config": {
+                "resource_api_version": "V3",
+                "path_config_source": {"path": endpoints}
+            }})
+        }),
+        ("connect_timeout", json!("10s")),
+        ("common_lb_config", json!({"healthy_panic_threshold": {"value": 0}})),
+        ("circuit_breakers", json!({"thresholds": [unlimited]})),
+    ];
+    settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+/// The shipped `DestinationRule` in Envoy's terms, but quicker to use a replica again: it is ejected for two seconds at its
+/// first reset, and when fewer than 34 % of the replicas are left, all are used again.
+fn tuned(detection: Detection) -> Map<String, Value> {
+    let balancing = json!({"healthy_panic_threshold": {"value": 34}});
+    let balancing = match detection {
+        Detection::TunedForSeveral => with(balancing, "update_merge_window", json!("0s")),
+        Detection::Discovery | Detection::Tuned => balancing,
+    };
+    let settings = [
+        ("connect_timeout", json!("1s")),
+        ("common_lb_config", balancing),
+        ("outlier_detection", {
+            json!({
+                "split_external_local_origin_errors": true,
+                "consecutive_local_origin_failure": 1,
+                "enforcing_consecutive_local_origin_failure": 100,
+                "consecutive_gateway_failure": 3,
+                "enforcing_consecutive_gateway_failure": 100,
+                "consecutive_5xx": 3,
+                "enforcing_consecutive_5xx": 100,
+                "enforcing_success_rate": 0,
+                "enforcing_local_origin_success_rate": 0,
+                "interval": "1s",
+                "base_ejection_time": "2s",
+                "max_ejection_percent": 100
+            })
+        }),
+    ];
+    settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+/// TLS that accepts any certificate: an empty validation context checks nothing.
+fn tls() -> Value {
+    let context = json!({
+        "tls_params": {
+            "tls_minimum_protocol_version": "TLSv1_2",
+            "tls_maximum_protocol_version": "TLSv1_3"
+        },
+        "validation_context": {},
+        "alpn_protocols": ["h2"]
+    });
+    extension(
+        "envoy.transport_sockets.tls",
+        "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+        json!({"common_tls_context": context}),
+    )
+}
+
+fn policy(extension: &Value) -> Value {
+    json!({"policies": [{"typed_extension_config": extension}]})
 }
 
 #[cfg(test)]

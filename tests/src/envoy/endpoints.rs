@@ -1,6 +1,6 @@
 //! The endpoints of an Envoy cluster, in a file that Envoy watches.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -50,20 +50,15 @@ impl AddressHealth {
     }
 }
 
-/// An address as Envoy writes it in JSON.
-pub(super) fn socket_address(ip: IpAddr, port: u16) -> Value {
-    json!({"socket_address": {"address": ip, "port_value": port}})
-}
-
 /// Replaces the endpoints of `cluster`. The file is renamed into place, because Envoy watches for renames only and must
 /// not read a partial file.
 pub(super) fn publish(path: &Path, cluster: &str, endpoints: &[EnvoyEndpoint]) -> io::Result<()> {
     let endpoints: Vec<Value> = endpoints
         .iter()
         .map(|endpoint| {
-            let address = socket_address(endpoint.address.ip(), endpoint.address.port());
+            let (ip, port) = (endpoint.address.ip(), endpoint.address.port());
             json!({
-                "endpoint": {"address": address},
+                "endpoint": {"address": {"socket_address": {"address": ip, "port_value": port}}},
                 "health_status": endpoint.health.name(),
                 "load_balancing_weight": 1
             })

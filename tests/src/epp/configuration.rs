@@ -89,16 +89,6 @@ pub enum AddedFilter {
     Sessions,
 }
 
-impl AddedFilter {
-    /// Its type and its parameters.
-    fn written(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Blocking => ("blocking-testing-filter", "blocksAtMost: 1m"),
-            Self::Sessions => ("session-affinity-filter", "strategy: session_id"),
-        }
-    }
-}
-
 /// Writes a configuration for `--config-file` with one more filter. Returns its path.
 pub fn write_filtering_configuration(directory: &Path, filter: AddedFilter) -> io::Result<PathBuf> {
     let path = directory.join("filtering-config.yaml");
@@ -107,7 +97,10 @@ pub fn write_filtering_configuration(directory: &Path, filter: AddedFilter) -> i
 }
 
 fn configuration(directory: &Path, filter: Option<AddedFilter>) -> String {
-    let filter = filter.map(AddedFilter::written);
+    let filter = filter.map(|filter| match filter {
+        AddedFilter::Blocking => ("blocking-testing-filter", "blocksAtMost: 1m"),
+        AddedFilter::Sessions => ("session-affinity-filter", "strategy: session_id"),
+    });
     let reference = filter.map(|(name, _)| format!("  - pluginRef: {name}\n")).unwrap_or_default();
     let filter = filter
         .map(|(name, parameters)| format!("- type: {name}\n  parameters: {{{parameters}}}\n"));

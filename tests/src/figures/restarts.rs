@@ -43,11 +43,11 @@ pub const REFORM_AFTER: Duration = Duration::from_secs(10);
 const CHATS: Chats = Chats {
     groups: 40,
     chats_per_group: 1,
-    system_bytes: (4 << 10, 8 << 10),
-    turns: (40, 40),
-    user_bytes: (100, 400),
-    answer_tokens: (8, 16),
-    thinking: (Duration::ZERO, Duration::from_millis(1)),
+    system_bytes: 4 << 10..=8 << 10,
+    turns: 40..=40,
+    user_bytes: 100..=400,
+    answer_tokens: 8..=16,
+    thinking: Duration::ZERO..=Duration::from_millis(1),
     arriving: Duration::ZERO,
 };
 

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use convoy_proto::admin::PicksReport;
 use futures_util::future::join_all;
-use serde::Deserialize;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::{TestCluster, get_json};
@@ -25,24 +25,8 @@ struct ProbedReplica {
     admin: SocketAddr,
 }
 
-/// The fields of the admin port's explanation of a pick that matter here.
-#[derive(Deserialize)]
-struct Picks {
-    picks: Vec<ReportedPick>,
-}
-
-#[derive(Deserialize)]
-struct ReportedPick {
-    candidates: Vec<PickedCandidate>,
-}
-
-#[derive(Deserialize)]
-struct PickedCandidate {
-    matched_blocks: u32,
-}
-
-/// Of the requests that reach another replica the time `after` after the first one with their prompt was answered, the share whose
-/// prompt is known there. `None` if a replica does not answer.
+/// Sends each prompt to one replica, and `after` its answer to the others. Returns the share of these requests whose
+/// prompt was known. `None` if a replica does not answer.
 pub(super) async fn known_share(cluster: &TestCluster, after: Duration) -> Option<f64> {
     let mut replicas = Vec::new();
     for (_, replica) in cluster.running() {
@@ -76,7 +60,7 @@ pub(super) async fn known_share(cluster: &TestCluster, after: Duration) -> Optio
 impl ProbedReplica {
     /// Whether any endpoint was believed to hold a part of that request's prompt.
     async fn matched(&self, request_id: &str) -> Option<bool> {
-        let picks: Picks = get_json(self.admin, &format!("/v1/picks/{request_id}")).await?;
+        let picks: PicksReport = get_json(self.admin, &format!("/v1/picks/{request_id}")).await?;
         let candidates = &picks.picks.first()?.candidates;
         Some(candidates.iter().any(|candidate| 0 < candidate.matched_blocks))
     }

@@ -190,20 +190,16 @@ impl Events {
         answer_text(fingerprint, token as u64, token as u64 + 1, &mut text);
         match self.answer.api {
             TextApi::Completions => {
-                self.write_choice(
-                    (index, token + 1),
-                    &format!("\"text\":\"{text}\""),
-                    finish,
-                    events,
-                );
+                let said = format!("\"text\":\"{text}\"");
+                self.write_choice(index, token + 1, &said, finish, events);
             }
             TextApi::Chat => {
                 if token == 0 {
                     let role = "\"delta\":{\"role\":\"assistant\",\"content\":\"\"}";
-                    self.write_choice((index, 0), role, None, events);
+                    self.write_choice(index, 0, role, None, events);
                 }
                 let content = format!("\"delta\":{{\"content\":\"{text}\"}}");
-                self.write_choice((index, token + 1), &content, finish, events);
+                self.write_choice(index, token + 1, &content, finish, events);
             }
         }
     }
@@ -211,7 +207,8 @@ impl Events {
     /// Appends one event, with the choice's index, its number of tokens, and its text.
     fn write_choice(
         &self,
-        (index, tokens): (usize, usize),
+        index: usize,
+        tokens: usize,
         said: &str,
         finish: Option<Finish>,
         events: &mut String,

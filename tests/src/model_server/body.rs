@@ -31,11 +31,18 @@ pub(super) enum ResponseBody {
     Ended,
 }
 
+impl ResponseBody {
+    /// The first half of `whole`, and then a reset.
+    pub(super) fn half(mut whole: Bytes, flags: Arc<ConnectionFlags>) -> Self {
+        Self::Source(BodySource::Half(Some(whole.split_to(whole.len() / 2)), flags))
+    }
+}
+
 /// Where the pieces of a body come from.
 pub(super) enum BodySource {
     Tokens(Box<TokenStream>),
-    /// One piece, and then a reset or, without flags, the end of the connection.
-    Half(Option<Bytes>, Option<Arc<ConnectionFlags>>),
+    /// One piece, and then a reset.
+    Half(Option<Bytes>, Arc<ConnectionFlags>),
     /// The same piece this number of times, and then the last.
     Repeat {
         piece: Bytes,
@@ -103,9 +110,7 @@ impl BodySource {
                     return Some(Ok(piece));
                 }
                 tokio::time::sleep(RESET_PAUSE).await;
-                if let Some(flags) = flags {
-                    flags.reset();
-                }
+                flags.reset();
                 Some(Err(BodyCut))
             }
             Self::Repeat { times: 0, last, .. } => last.take().map(Ok),

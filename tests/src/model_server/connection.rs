@@ -1,6 +1,8 @@
-//! Accepts and serves connections, and ends them when the server restarts.
+//! A simulated server on its address: accepts and serves connections, and ends them when the server restarts.
 
 use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,14 +14,42 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::http;
-use super::server::SharedModelServer;
+use super::server::{self, SharedModelServer};
+use super::settings::Settings;
 use super::socket::{ConnectionFlags, ResettableSocket};
 
 /// How long to wait when the process has no file descriptor left for a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// Accepts connections until dropped. Beyond the bound, clients wait in the listen queue.
-pub(super) async fn accept(listener: &TcpListener, shared: &Arc<SharedModelServer>) {
+/// A server that is bound and not yet running.
+#[derive(Debug)]
+pub struct BoundModelServer {
+    listener: TcpListener,
+    shared: Arc<SharedModelServer>,
+}
+
+impl BoundModelServer {
+    /// Binds `address`; port 0 selects a free port.
+    pub async fn bind(address: SocketAddr, settings: Settings) -> io::Result<Self> {
+        let listener = TcpListener::bind(address).await?;
+        let shared = SharedModelServer::new(listener.local_addr()?, settings);
+        Ok(Self { listener, shared: Arc::new(shared) })
+    }
+
+    /// The address that it listens on.
+    pub fn address(&self) -> SocketAddr {
+        self.shared.address
+    }
+
+    /// Serves until dropped, which closes all connections.
+    pub async fn run(self) {
+        let Self { listener, shared } = self;
+        tokio::join!(server::drive(&shared), accept(&listener, &shared));
+    }
+}
+
+/// Accepts connections until dropped. Beyond the limit, clients wait in the listen queue.
+async fn accept(listener: &TcpListener, shared: &Arc<SharedModelServer>) {
     let permits = Arc::new(Semaphore::new(shared.settings.connections_max));
     let mut connections = JoinSet::new();
     loop {

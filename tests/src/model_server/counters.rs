@@ -204,7 +204,7 @@ impl Finish {
 }
 
 /// The counters since the start of an engine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct EngineCounters {
     pub submitted: u64,
     pub stopped: u64,
@@ -219,32 +219,23 @@ pub struct EngineCounters {
     /// The largest numbers of running and of waiting sequences.
     pub running_peak: u64,
     pub waiting_peak: u64,
-    histograms: Vec<BucketHistogram>,
+    histograms: EngineHistograms,
 }
 
-impl Default for EngineCounters {
+/// A histogram for each of [`FAMILIES`].
+#[derive(Clone, Debug)]
+struct EngineHistograms([BucketHistogram; FAMILIES.len()]);
+
+impl Default for EngineHistograms {
     fn default() -> Self {
-        Self {
-            submitted: 0,
-            stopped: 0,
-            cut_at_length: 0,
-            aborted: 0,
-            prompt_tokens: 0,
-            generation_tokens: 0,
-            cache_queries: 0,
-            cache_hits: 0,
-            preemptions: 0,
-            running_peak: 0,
-            waiting_peak: 0,
-            histograms: FAMILIES.iter().map(|family| BucketHistogram::new(family.bounds)).collect(),
-        }
+        Self(FAMILIES.map(|family| BucketHistogram::new(family.bounds)))
     }
 }
 
 impl EngineCounters {
     /// Counts one observation of `family`: tokens, choices or seconds.
     pub fn observe(&mut self, family: HistogramFamily, value: f64) {
-        if let Some(histogram) = self.histograms.get_mut(family as usize) {
+        if let Some(histogram) = self.histograms.0.get_mut(family as usize) {
             histogram.observe(value);
         }
     }
@@ -260,7 +251,7 @@ impl EngineCounters {
 
     /// The histogram of `family`.
     pub fn histogram(&self, family: HistogramFamily) -> &BucketHistogram {
-        self.histograms.get(family as usize).expect("FAMILIES lists every family, in order")
+        self.histograms.0.get(family as usize).expect("FAMILIES lists every family, in order")
     }
 }
 

@@ -11,7 +11,6 @@
 //! then call [`SimulatedEngine::end_step`].
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::adapters::{AdapterAdmission, AdapterSlots, AdapterUsage, UsageHistory};
@@ -36,7 +35,7 @@ pub struct SimulatedEngine {
 }
 
 /// What one step computes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct EngineStep {
     /// Tokens that may still be scheduled.
     tokens_left: usize,
@@ -53,20 +52,6 @@ struct EngineStep {
 }
 
 impl EngineStep {
-    fn new(tokens_max: usize) -> Self {
-        Self {
-            tokens_left: tokens_max,
-            scheduled: false,
-            prompt_tokens: 0,
-            prompt_pairs: 0,
-            starts: false,
-            decodes: 0,
-            decoded_over: 0,
-            adapters_loaded: 0,
-            preempted: false,
-        }
-    }
-
     /// Adds `tokens` of a sequence that has `computed` before them.
     fn add(&mut self, tokens: usize, computed: usize, decodes: bool) {
         self.scheduled = true;
@@ -206,7 +191,8 @@ impl SimulatedEngine {
     }
 
     fn schedule(&mut self, now: Duration) -> EngineStep {
-        let mut batch = EngineStep::new(self.settings.step_tokens_max);
+        let tokens_left = self.settings.step_tokens_max;
+        let mut batch = EngineStep { tokens_left, ..EngineStep::default() };
         self.schedule_running(&mut batch);
         if !batch.preempted {
             self.schedule_waiting(&mut batch, now);
@@ -322,20 +308,16 @@ fn admit(
         return Some(AdapterAdmission::Loaded);
     };
     let in_use = |name: &str| running.iter().any(|other| other.adapter.as_deref() == Some(name));
-    match slots.admit(adapter, in_use) {
-        AdapterAdmission::Wait => None,
-        admission @ (AdapterAdmission::Loaded | AdapterAdmission::Loading) => Some(admission),
-    }
+    Some(slots.admit(adapter, in_use)).filter(|admission| *admission != AdapterAdmission::Wait)
 }
 
 fn adapter_list<'a>(sequences: impl Iterator<Item = &'a EngineSequence>) -> String {
-    let mut names: Vec<&Arc<str>> = Vec::new();
-    for adapter in sequences.filter_map(|sequence| sequence.adapter.as_ref()) {
+    let mut names: Vec<&str> = Vec::new();
+    for adapter in sequences.filter_map(|sequence| sequence.adapter.as_deref()) {
         if !names.contains(&adapter) {
             names.push(adapter);
         }
     }
-    let names: Vec<&str> = names.into_iter().map(|name| &**name).collect();
     names.join(",")
 }
 

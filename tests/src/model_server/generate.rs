@@ -70,7 +70,7 @@ pub(super) async fn generate(
     }
     let whole = whole_answer(handle, &answer, &flags).await?;
     let body = match reset_after_tokens {
-        Some(_) => ResponseBody::Source(half(whole, flags)),
+        Some(_) => ResponseBody::half(whole, flags),
         None => ResponseBody::Whole(whole),
     };
     Ok(Generated { body, is_stream: false })
@@ -90,11 +90,6 @@ async fn whole_answer(
         return Err(ErrorAnswer::new(status, "InternalServerError", "EngineDeadError"));
     };
     Ok(answer.whole(&reached).into())
-}
-
-fn half(mut whole: Bytes, flags: Arc<ConnectionFlags>) -> BodySource {
-    let half = whole.split_to(whole.len() / 2);
-    BodySource::Half(Some(half), Some(flags))
 }
 
 /// One request for each choice of each prompt.

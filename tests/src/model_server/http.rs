@@ -47,11 +47,10 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> HttpAnswer {
     let request_id = request.headers().get(REQUEST_ID).cloned();
-    let answered = match route(shared, flags, request).await {
+    let mut answer = match route(shared, flags, request).await {
         Ok(answer) => answer,
         Err(refusal) => json_answer(refusal.status, refusal.json()),
     };
-    let mut answer = answered;
     let headers = answer.headers_mut();
     headers.insert(SERVED_BY, shared.served_by.clone());
     headers.insert(http::header::SERVER, HeaderValue::from_static("uvicorn"));
@@ -78,8 +77,7 @@ async fn route(
         _ => return Err(ErrorAnswer::new(StatusCode::NOT_FOUND, "Not Found", "Not Found")),
     };
     if request.method() != method && !(request.method() == Method::HEAD && method == Method::GET) {
-        let kind = "Method Not Allowed";
-        return Err(ErrorAnswer::new(StatusCode::METHOD_NOT_ALLOWED, kind, kind));
+        return Err(not_allowed("Method Not Allowed"));
     }
     if let Some(api) = api {
         return text(shared, flags, api, request).await;
@@ -98,6 +96,10 @@ async fn route(
         "/metrics" => metrics(shared, flags).await,
         _ => Ok(health(shared)),
     }
+}
+
+fn not_allowed(why: &str) -> ErrorAnswer {
+    ErrorAnswer::new(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed", why)
 }
 
 fn unavailable(status: StatusCode, why: &str) -> ErrorAnswer {
@@ -151,18 +153,11 @@ async fn control(
         return echo(shared, request).await;
     }
     if request.method() != Method::POST {
-        let message = format!("/control/{name} takes POST");
-        return Err(ErrorAnswer::new(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "Method Not Allowed",
-            message,
-        ));
+        return Err(not_allowed(&format!("/control/{name} takes POST")));
     }
     let body = collect(shared, request).await?;
-    let command = ControlCommand::read(name, &body).map_err(|error| {
-        let source = std::error::Error::source(&error);
-        ErrorAnswer::bad(source.map_or(error.to_string(), |source| format!("{error}: {source}")))
-    })?;
+    let command =
+        ControlCommand::read(name, &body).map_err(|error| ErrorAnswer::bad(error.to_string()))?;
     shared.command(&command);
     Ok(json_answer(StatusCode::OK, json!({ "done": command }).to_string()))
 }
@@ -246,17 +241,11 @@ async fn metrics(
             ResponseBody::Whole(Bytes::from_static(b"# TYPE python_info gauge\npython_info 1.0\n"))
         }
         SimulatedPage::Truncated => {
-            let page = shared.metrics_page();
-            let half = Bytes::from(page).split_to(page_half(shared));
-            ResponseBody::Source(BodySource::Half(Some(half), Some(Arc::clone(flags))))
+            ResponseBody::half(shared.metrics_page().into(), Arc::clone(flags))
         }
         SimulatedPage::Huge => huge(shared),
     };
     Ok(with_type(StatusCode::OK, METRICS, body))
-}
-
-fn page_half(shared: &SharedModelServer) -> usize {
-    shared.metrics_page().len() / 2
 }
 
 /// The number of pieces of [`HUGE_PIECE_LINES`] lines in the huge page, which has 64 MiB.

@@ -16,7 +16,6 @@
 pub mod adapters;
 mod answers;
 mod body;
-mod bound;
 pub mod cache;
 pub mod command_line;
 mod connection;
@@ -28,15 +27,13 @@ mod http;
 pub mod metrics_page;
 pub mod openai;
 mod process;
-#[cfg(test)]
-mod random;
 mod sequence;
 mod server;
 pub mod settings;
 mod socket;
 pub mod tokens;
 
-pub use bound::BoundModelServer;
+pub use connection::BoundModelServer;
 pub use control::ControlCommand;
 pub use http::{BODY_DIGEST, SERVED_BY, body_digest};
 pub use process::{ControlError, ModelServer, ModelServers};

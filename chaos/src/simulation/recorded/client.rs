@@ -65,11 +65,12 @@ impl ClientContext {
 }
 
 impl StreamedRequest {
-    /// Has a replica pick for a request with `prompt`, whose answer has so many tokens.
+    /// Asks a replica to pick for a request with `prompt`, whose answer has `output_tokens`.
     pub(super) fn send(
         replica: usize,
         prompt: String,
-        (output_tokens, is_counted): (usize, bool),
+        output_tokens: usize,
+        is_counted: bool,
         ClientContext(context): &mut ClientContext,
     ) -> io::Result<SentRequest> {
         let mut exchange = Exchange::open(context, clock::now());

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use proptest::prelude::*;
 
-use super::super::random::check;
 use super::super::tokens::{TokenChain, Tokens};
 use super::*;
+use crate::property::check;
 
 /// The hashes of a prompt of `path.len()` blocks; prompts with a common path share their blocks.
 fn hashes(path: &[u8]) -> Vec<TokenBlockHash> {
@@ -248,5 +248,6 @@ fn the_cache_does_what_the_plain_one_does() {
             }
             assert_eq!(pair.cache.used(), capacity as usize - pair.plain.free.len());
         }
+        Ok(())
     });
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::super::random::check;
 use super::super::tokens::{TokenChain, Tokens, answer_token, chain_root};
 use super::*;
+use crate::property::check;
 
 fn milliseconds(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -326,5 +326,6 @@ fn whatever_happens_every_sequence_ends_and_every_block_comes_back() {
         }
         assert_eq!((world.engine.running(), world.engine.waiting()), (0, 0));
         assert_eq!(world.engine.cache().used(), 0);
+        Ok(())
     });
 }

@@ -109,10 +109,15 @@ async fn one_server_has_cached_all_earlier_turns() {
     let flags = flags.into_iter().chain(FAST);
     let servers = ModelServers::start(binary(), flags, logs.path()).await.unwrap();
     let server = servers.servers()[0];
-    let pause = (Duration::ZERO, Duration::from_millis(10));
+    let pause = Duration::ZERO..=Duration::from_millis(10);
     let arriving = Duration::from_millis(100);
-    let few =
-        Chats { groups: 2, chats_per_group: 2, thinking: pause, arriving, ..Chats::default() };
+    let few = Chats {
+        groups: 2,
+        chats_per_group: 2,
+        thinking: pause.clone(),
+        arriving,
+        ..Chats::default()
+    };
     let chat_plans = chats(1, &few);
     let talk =
         played(server, Traffic::new("sim/llama", chat_plans, RequestStyle::Chat, true)).await;

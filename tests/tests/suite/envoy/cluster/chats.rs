@@ -22,11 +22,11 @@ const FOUND_PERCENT_MIN: f64 = 99.0;
 const CHATS: Chats = Chats {
     groups: 12,
     chats_per_group: 1,
-    system_bytes: (2 << 10, 4 << 10),
-    turns: (40, 40),
-    user_bytes: (300, 600),
-    answer_tokens: (8, 16),
-    thinking: (Duration::ZERO, Duration::from_millis(1)),
+    system_bytes: 2 << 10..=4 << 10,
+    turns: 40..=40,
+    user_bytes: 300..=600,
+    answer_tokens: 8..=16,
+    thinking: Duration::ZERO..=Duration::from_millis(1),
     arriving: Duration::ZERO,
 };
 
