@@ -1,4 +1,4 @@
-//! Starts children that cannot outlive this process, even if it is killed.
+//! Starts children that cannot outlive this process, even if it is killed, and that ignore no signal.
 //!
 //! Linux sends a child the parent-death signal when the *thread* that forked it ends. A child that was forked by a
 //! test's thread or a runtime's worker would die too early, so one thread that never ends forks all children.
@@ -36,9 +36,14 @@ pub(super) fn spawn(mut command: Command) -> io::Result<Child> {
 }
 
 /// Makes the child request SIGKILL at its parent's death, and check that `parent` is still alive: it may have died
-/// between the fork and the request.
+/// between the fork and the request. An ignored signal stays ignored in a child, as SIGHUP does under `nohup` and SIGINT
+/// in a shell's background job, so all get their default action back.
 fn arm(command: &mut Command, parent: Pid) {
     let hook = move || {
+        for signal in libc::SIGHUP..=libc::SIGSYS {
+            // SAFETY: no handler is installed. For SIGKILL and SIGSTOP the call fails, and changes nothing.
+            unsafe { libc::signal(signal, libc::SIG_DFL) };
+        }
         set_parent_process_death_signal(Some(Signal::KILL))?;
         if getppid() == Some(parent) {
             Ok(())
@@ -46,8 +51,8 @@ fn arm(command: &mut Command, parent: Pid) {
             Err(io::Error::from(rustix::io::Errno::CHILD))
         }
     };
-    // SAFETY: between fork and exec only async-signal-safe calls are allowed. The hook makes two
-    // bare system calls, prctl and getppid, and allocates nothing: both errors are plain numbers.
+    // SAFETY: between fork and exec only async-signal-safe calls are allowed. The hook calls signal,
+    // prctl and getppid, which are, and allocates nothing: both errors are plain numbers.
     unsafe {
         command.pre_exec(hook);
     }
