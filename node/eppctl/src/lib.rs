@@ -9,3 +9,5 @@ pub mod check;
 pub mod migrate;
 
 pub mod bench;
+
+pub mod usage;

@@ -6,67 +6,29 @@ use fastrand::Rng;
 
 use super::{settings::Arrivals, sizes, workload::mixed};
 
-/// The requests of one of `parts` workers: when each is due, and its number in the whole load.
-#[derive(Debug)]
-pub(super) struct ArrivalSchedule {
+/// The requests of worker `part` of `parts`: when each is due, and its number in the whole load.
+pub(super) fn schedule(
     kind: Arrivals,
-    /// Of this worker.
-    mean_gap: Duration,
-    rng: Rng,
-    part: u64,
-    parts: u64,
+    per_second: f64,
+    part: usize,
+    parts: usize,
+    seed: u64,
     start: Instant,
-    /// The next request of this worker, and when it is due after the start.
-    nth: u64,
-    due: Duration,
-}
-
-impl ArrivalSchedule {
-    pub(super) fn new(
-        (kind, per_second): (Arrivals, f64),
-        (part, parts): (usize, usize),
-        seed: u64,
-        start: Instant,
-    ) -> Self {
-        let mean_gap = Duration::from_secs_f64(sizes::float(parts) / per_second);
-        let mut schedule = Self {
-            kind,
-            mean_gap,
-            rng: Rng::with_seed(mixed(!seed, part)),
-            part: u64::try_from(part).unwrap_or(u64::MAX),
-            parts: u64::try_from(parts).unwrap_or(u64::MAX),
-            start,
-            nth: 0,
-            due: Duration::ZERO,
-        };
-        schedule.due = match kind {
-            Arrivals::Poisson => schedule.gap(),
-            // The workers take turns.
-            Arrivals::Uniform => mean_gap.mul_f64(sizes::float(part) / sizes::float(parts)),
-        };
-        schedule
-    }
-
-    fn gap(&mut self) -> Duration {
-        match self.kind {
-            // The logarithm's argument is in (0, 1].
-            Arrivals::Poisson => self.mean_gap.mul_f64(-(1.0 - self.rng.f64()).ln()),
-            Arrivals::Uniform => self.mean_gap,
-        }
-    }
-}
-
-/// The time when a request is due, and its number.
-impl Iterator for ArrivalSchedule {
-    type Item = (Instant, u64);
-
-    fn next(&mut self) -> Option<(Instant, u64)> {
-        let item = (self.start + self.due, self.nth * self.parts + self.part);
-        let gap = self.gap();
-        self.due += gap;
-        self.nth += 1;
-        Some(item)
-    }
+) -> impl Iterator<Item = (Instant, u64)> {
+    let mean_gap = Duration::from_secs_f64(sizes::float(parts) / per_second);
+    let mut rng = Rng::with_seed(mixed(!seed, part));
+    let mut gap = move || match kind {
+        // The logarithm's argument is in (0, 1].
+        Arrivals::Poisson => mean_gap.mul_f64(-(1.0 - rng.f64()).ln()),
+        Arrivals::Uniform => mean_gap,
+    };
+    let first = match kind {
+        Arrivals::Poisson => gap(),
+        // The workers take turns.
+        Arrivals::Uniform => mean_gap.mul_f64(sizes::float(part) / sizes::float(parts)),
+    };
+    let times = std::iter::successors(Some(start + first), move |due| Some(*due + gap()));
+    times.zip((0..).skip(part).step_by(parts))
 }
 
 #[cfg(test)]
@@ -78,14 +40,13 @@ mod tests {
 
     fn due(kind: Arrivals, seed: u64) -> Vec<(Duration, u64)> {
         let start = clock::now();
-        let part = |part| ArrivalSchedule::new((kind, 100.0), (part, 2), seed, start);
-        let within = |schedule: ArrivalSchedule| {
-            schedule
+        let within = |part| {
+            schedule(kind, 100.0, part, 2, seed, start)
                 .map(|(due, nth)| (due - start, nth))
                 .take_while(|(due, _)| *due < 100 * SECOND)
                 .collect::<Vec<_>>()
         };
-        let mut all = [within(part(0)), within(part(1))].concat();
+        let mut all = [within(0), within(1)].concat();
         all.sort();
         all
     }

@@ -59,7 +59,7 @@ impl<'a> Checker<'a> {
 
     /// The request's headers are answered, and its body has come back.
     pub(super) fn is_request_answered(&self) -> bool {
-        self.pick.is_some() && self.request.is_whole()
+        self.pick.is_some() && self.request.ended
     }
 
     /// A part of the response has come back.
@@ -69,7 +69,7 @@ impl<'a> Checker<'a> {
 
     /// All of the response has come back.
     pub(super) fn is_answer_answered(&self) -> bool {
-        self.answer_headers && self.answer.is_whole()
+        self.answer_headers && self.answer.ended
     }
 
     /// Checks the next message.
@@ -77,53 +77,43 @@ impl<'a> Checker<'a> {
         &mut self,
         message: ProcessingResponse,
     ) -> Result<MessageSummary, ExchangeFault> {
-        let metadata = message.dynamic_metadata;
+        use ExchangePart as Part;
+        const EARLY: &str = "came before that to the headers";
+        const UNASKED: &str = "came, but none were sent";
+        let out_of_order = |answered, when| Err(ExchangeFault::OutOfOrder { answered, when });
         match message.response {
+            Some(Response::RequestHeaders(_)) if self.pick.is_some() => {
+                out_of_order(Part::RequestHeaders, "came twice")
+            }
             Some(Response::RequestHeaders(headers)) => {
-                if self.pick.is_some() {
-                    return Err(out_of_order(ExchangePart::RequestHeaders, "came twice"));
-                }
-                self.pick = Some(picked(&headers, metadata.as_ref())?);
+                self.pick = Some(picked(&headers, message.dynamic_metadata.as_ref())?);
                 Ok(MessageSummary { picked: true, answer_chunks: 0 })
             }
+            Some(Response::RequestBody(_)) if self.pick.is_none() => {
+                out_of_order(Part::RequestBody, EARLY)
+            }
             Some(Response::RequestBody(body)) => {
-                if self.pick.is_none() {
-                    return Err(out_of_order(
-                        ExchangePart::RequestBody,
-                        "came before that to the headers",
-                    ));
-                }
                 self.request.take(body)?;
                 Ok(MessageSummary::default())
             }
+            Some(Response::ResponseHeaders(_)) if !self.is_request_answered() => {
+                out_of_order(Part::ResponseHeaders, "came amid the request")
+            }
+            Some(Response::ResponseHeaders(_)) if self.answer_headers => {
+                out_of_order(Part::ResponseHeaders, "came twice")
+            }
             Some(Response::ResponseHeaders(_)) => {
-                if !self.is_request_answered() {
-                    return Err(out_of_order(
-                        ExchangePart::ResponseHeaders,
-                        "came amid the request",
-                    ));
-                }
-                if self.answer_headers {
-                    return Err(out_of_order(ExchangePart::ResponseHeaders, "came twice"));
-                }
                 self.answer_headers = true;
                 Ok(MessageSummary::default())
             }
+            Some(Response::ResponseBody(_)) if !self.answer_headers => {
+                out_of_order(Part::ResponseBody, EARLY)
+            }
             Some(Response::ResponseBody(body)) => {
-                if !self.answer_headers {
-                    return Err(out_of_order(
-                        ExchangePart::ResponseBody,
-                        "came before that to the headers",
-                    ));
-                }
                 Ok(MessageSummary { picked: false, answer_chunks: self.answer.take(body)? })
             }
-            Some(Response::RequestTrailers(_)) => {
-                Err(out_of_order(ExchangePart::RequestTrailers, "came, but none were sent"))
-            }
-            Some(Response::ResponseTrailers(_)) => {
-                Err(out_of_order(ExchangePart::ResponseTrailers, "came, but none were sent"))
-            }
+            Some(Response::RequestTrailers(_)) => out_of_order(Part::RequestTrailers, UNASKED),
+            Some(Response::ResponseTrailers(_)) => out_of_order(Part::ResponseTrailers, UNASKED),
             Some(Response::ImmediateResponse(refusal)) => Err(refused(&refusal)),
             Some(Response::StreamedImmediateResponse(_)) => {
                 Err(ExchangeFault::Refused { status: 0, body: "in pieces".to_owned() })
@@ -131,10 +121,6 @@ impl<'a> Checker<'a> {
             None => Err(ExchangeFault::Unreadable { cause: "it answers nothing".to_owned() }),
         }
     }
-}
-
-fn out_of_order(answered: ExchangePart, when: &'static str) -> ExchangeFault {
-    ExchangeFault::OutOfOrder { answered, when }
 }
 
 fn refused(refusal: &ImmediateResponse) -> ExchangeFault {
@@ -201,10 +187,6 @@ impl<'a> Echo<'a> {
         Self { part, ended: pieces.len() == 0, pieces, nth: 0, offset: 0, before: 0 }
     }
 
-    fn is_whole(&self) -> bool {
-        self.ended
-    }
-
     /// Returns how many pieces are whole with this.
     fn take(&mut self, answer: BodyResponse) -> Result<usize, ExchangeFault> {
         let chunk = streamed(answer).ok_or(ExchangeFault::NotStreamed { part: self.part })?;
@@ -219,12 +201,9 @@ impl<'a> Echo<'a> {
                 whole += 1;
             }
             if self.nth < self.pieces.len() {
-                let at = self.before + self.offset;
-                return Err(ExchangeFault::EndsEarly {
-                    part: self.part,
-                    at,
-                    length: self.length(),
-                });
+                let (part, at) = (self.part, self.before + self.offset);
+                let length = self.pieces.iter().map(|piece| piece.body.len()).sum();
+                return Err(ExchangeFault::EndsEarly { part, at, length });
             }
             self.ended = true;
         }
@@ -252,10 +231,6 @@ impl<'a> Echo<'a> {
             whole += 1;
         }
         Ok(whole)
-    }
-
-    fn length(&self) -> usize {
-        (0..).map_while(|nth| self.pieces.get(nth)).map(|piece| piece.body.len()).sum()
     }
 
     fn wrong(&self) -> ExchangeFault {

@@ -6,9 +6,10 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     convert::Infallible,
     future::pending,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -22,14 +23,15 @@ use tokio::{sync::Notify, time::sleep};
 
 use super::{
     check::Checker,
-    context::ExchangeContext,
     fault::ExchangeFault,
-    link::release,
+    grpc::PREFIX_BYTES,
+    link::BenchConnection,
     messages::Messages,
     pieces::BodyPieces,
-    settings::Observation,
-    tally::{CompletedExchange, MessageTraffic},
-    workload::RequestMessages,
+    precise_timer::PreciseTimer,
+    settings::{Observation, Settings},
+    tally::{BenchTally, CompletedExchange, MessageTraffic},
+    workload::{BenchWorkload, RequestMessages},
 };
 
 /// Envoy never sends a longer DATA frame, whatever the other side announces.
@@ -40,6 +42,59 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shortest time to the response's headers where the picker may leave or stay, so that it can leave first.
 const RESPONSE_DELAY_MIN: Duration = Duration::from_millis(5);
+
+/// Picks for which the response headers are cached. Pools with more endpoints are rare.
+const RESPONSE_HEADERS_CACHED_MAX: usize = 1024;
+
+/// The shared state of the exchanges on one connection. It belongs to one thread.
+#[derive(Debug)]
+pub(super) struct ExchangeContext {
+    link: BenchConnection,
+    pub(super) settings: Arc<Settings>,
+    workload: Arc<BenchWorkload>,
+    pub(super) timer: PreciseTimer,
+    pub(super) tally: RefCell<BenchTally>,
+    response_headers: RefCell<BTreeMap<String, Bytes>>,
+}
+
+impl ExchangeContext {
+    pub(super) fn new(
+        link: BenchConnection,
+        timer: PreciseTimer,
+        settings: Arc<Settings>,
+        workload: Arc<BenchWorkload>,
+        tally: BenchTally,
+    ) -> Self {
+        let (tally, response_headers) = (RefCell::new(tally), RefCell::default());
+        Self { link, settings, workload, timer, tally, response_headers }
+    }
+
+    /// How long an exchange may take.
+    pub(super) fn exchange_timeout(&self) -> Duration {
+        self.settings.timeout.saturating_add(self.settings.answer.playing_time())
+    }
+
+    /// Waits until `until`.
+    pub(super) async fn sleep_until(&self, until: Instant) {
+        if self.timer.sleep_until(until).await.is_err() {
+            // Without the kernel's timer, the runtime's has to do.
+            tokio::time::sleep_until(until.into()).await;
+        }
+    }
+
+    /// The message with the headers of a response from `pick`.
+    fn response_headers(&self, pick: &str) -> Bytes {
+        let mut cached = self.response_headers.borrow_mut();
+        if let Some(message) = cached.get(pick) {
+            return message.clone();
+        }
+        let message = self.workload.answer_headers(pick);
+        if cached.len() < RESPONSE_HEADERS_CACHED_MAX {
+            cached.insert(pick.to_owned(), message.clone());
+        }
+        message
+    }
+}
 
 /// The progress of an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,8 +132,8 @@ pub(super) struct BenchExchange<'a> {
     asked_at: Cell<Option<Instant>>,
     picked_at: Cell<Option<Instant>>,
     pick: RefCell<String>,
-    sent: Cell<MessageTraffic>,
-    received: Cell<MessageTraffic>,
+    sent: RefCell<MessageTraffic>,
+    received: RefCell<MessageTraffic>,
     /// When the tokens were sent that have not come back yet. Empty if all are sent at once.
     tokens: RefCell<VecDeque<Instant>>,
 }
@@ -93,8 +148,8 @@ impl<'a> BenchExchange<'a> {
             asked_at: Cell::default(),
             picked_at: Cell::default(),
             pick: RefCell::default(),
-            sent: Cell::default(),
-            received: Cell::default(),
+            sent: RefCell::default(),
+            received: RefCell::default(),
             tokens: RefCell::default(),
         }
     }
@@ -124,8 +179,8 @@ impl<'a> BenchExchange<'a> {
             picked_after: picked_at.saturating_duration_since(asked_at),
             picked_at,
             unobserved,
-            sent: self.sent.get(),
-            received: self.received.get(),
+            sent: self.sent.take(),
+            received: self.received.take(),
         })
     }
 
@@ -152,7 +207,7 @@ impl<'a> BenchExchange<'a> {
         }
         let headers = self.context.response_headers(&self.pick.borrow());
         self.send(stream, &headers).await;
-        self.send_answer(stream, (&request.answer, request.output_tokens)).await;
+        self.send_answer(stream, &request.answer, request.output_tokens).await;
         self.reach(ExchangeStage::AnswerAnswered).await;
         // An error means that the picker has ended the stream, which the receiver notices.
         let _ = stream.send_data(Bytes::new(), true);
@@ -160,23 +215,24 @@ impl<'a> BenchExchange<'a> {
     }
 
     async fn send_pieces(&self, stream: &mut SendStream<Bytes>, pieces: &BodyPieces<'_>) {
-        for piece in (0..).map_while(|nth| pieces.get(nth)) {
+        for piece in pieces.iter() {
             self.send(stream, &piece.message).await;
         }
     }
 
-    /// Sends an answer of so many tokens.
+    /// Sends an answer whose first `tokens` pieces are tokens.
     async fn send_answer(
         &self,
         stream: &mut SendStream<Bytes>,
-        (answer, tokens): (&BodyPieces<'_>, usize),
+        answer: &BodyPieces<'_>,
+        tokens: usize,
     ) {
         let gap = self.context.settings.answer.token_gap;
         if gap.is_zero() {
             return self.send_pieces(stream, answer).await;
         }
         let mut next = clock::now();
-        for (nth, piece) in (0..).map_while(|nth| answer.get(nth)).enumerate() {
+        for (nth, piece) in answer.iter().enumerate() {
             // What follows the last token is sent with it.
             if nth < tokens {
                 self.context.sleep_until(next).await;
@@ -189,9 +245,7 @@ impl<'a> BenchExchange<'a> {
 
     /// Sends one message, as fast as the picker's windows allow.
     async fn send(&self, stream: &mut SendStream<Bytes>, message: &Bytes) {
-        let mut sent = self.sent.get();
-        sent.add(message.len());
-        self.sent.set(sent);
+        self.sent.borrow_mut().count(message.len());
         let mut rest = message.clone();
         while !rest.is_empty() {
             let frame = rest.split_to(rest.len().min(FRAME_BYTES_MAX));
@@ -221,7 +275,8 @@ impl<'a> BenchExchange<'a> {
         let mut messages = Messages::default();
         while let Some(data) = body.data().await {
             let data = data.map_err(|error| stream_fault(&error))?;
-            release(&mut body, data.len());
+            // An error means that the stream has ended and needs no credit.
+            let _ = body.flow_control().release_capacity(data.len());
             messages.push(data);
             while let Some(message) = messages.next()? {
                 self.take(message, &mut checker)?;
@@ -237,9 +292,7 @@ impl<'a> BenchExchange<'a> {
     }
 
     fn take(&self, message: Bytes, checker: &mut Checker<'_>) -> Result<(), ExchangeFault> {
-        let mut received = self.received.get();
-        received.add(message.len() + Messages::PREFIX_BYTES);
-        self.received.set(received);
+        self.received.borrow_mut().count(PREFIX_BYTES + message.len());
         let message = ProcessingResponse::decode(message)
             .map_err(|error| ExchangeFault::Unreadable { cause: error.to_string() })?;
         let summary = checker.receive(message)?;
@@ -247,9 +300,7 @@ impl<'a> BenchExchange<'a> {
             self.picked_at.set(Some(clock::now()));
             self.pick.replace(checker.pick().unwrap_or_default().to_owned());
         }
-        if 0 < summary.answer_chunks {
-            self.record_tokens(summary.answer_chunks);
-        }
+        self.record_tokens(summary.answer_chunks);
         let stage = if checker.is_answer_answered() {
             ExchangeStage::AnswerAnswered
         } else if checker.is_request_answered() {
@@ -267,13 +318,10 @@ impl<'a> BenchExchange<'a> {
 
     fn record_tokens(&self, count: usize) {
         let mut tokens = self.tokens.borrow_mut();
-        if tokens.is_empty() {
-            return;
-        }
-        let now = clock::now();
-        for _ in 0..count {
-            let Some(sent_at) = tokens.pop_front() else { return };
-            self.context.record_token(self.due, now.saturating_duration_since(sent_at));
+        let count = count.min(tokens.len());
+        for sent_at in tokens.drain(..count) {
+            let after = clock::now().saturating_duration_since(sent_at);
+            self.context.tally.borrow_mut().token(self.due, after);
         }
     }
 

@@ -1,4 +1,7 @@
-//! Generated messages of vLLM's gRPC service: a request with its text, and a response token by token.
+//! gRPC's prefix, and generated messages of vLLM's gRPC service: a request with its text, and a response token by token.
+
+/// Flag and length before each message.
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// The bytes of a request before and after its text.
 pub(super) fn request(text_bytes: usize) -> (Vec<u8>, Vec<u8>) {
@@ -6,7 +9,7 @@ pub(super) fn request(text_bytes: usize) -> (Vec<u8>, Vec<u8>) {
     let mut before = vec![3 << 3 | 2];
     varint(text_bytes, &mut before);
     let after = vec![5 << 3, 1];
-    let head = frame_head(before.len() + text_bytes + after.len());
+    let head = prefix(before.len() + text_bytes + after.len());
     ([&head[..], &before].concat(), after)
 }
 
@@ -19,7 +22,7 @@ pub(super) fn token(nth: usize) -> Vec<u8> {
 }
 
 /// The last message of a response, with its usage.
-pub(super) fn usage((input_tokens, output_tokens): (usize, usize)) -> Vec<u8> {
+pub(super) fn usage(input_tokens: usize, output_tokens: usize) -> Vec<u8> {
     let mut counts = Vec::new();
     for (number, tokens) in [(3, input_tokens), (4, output_tokens), (5, 0)] {
         counts.push(number << 3);
@@ -30,7 +33,7 @@ pub(super) fn usage((input_tokens, output_tokens): (usize, usize)) -> Vec<u8> {
 
 fn message(number: u8, value: &[u8]) -> Vec<u8> {
     let message = delimited(number, value);
-    [&frame_head(message.len())[..], &message].concat()
+    [&prefix(message.len())[..], &message].concat()
 }
 
 fn delimited(number: u8, value: &[u8]) -> Vec<u8> {
@@ -40,16 +43,12 @@ fn delimited(number: u8, value: &[u8]) -> Vec<u8> {
     field
 }
 
-/// What stands before a message: it is not compressed, and so long.
-fn frame_head(bytes: usize) -> [u8; 5] {
+/// What stands before a message: it is not compressed, and has this length.
+pub(super) fn prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
     let [a, b, c, d] = u32::try_from(bytes).unwrap_or(u32::MAX).to_be_bytes();
     [0, a, b, c, d]
 }
 
-fn varint(mut number: usize, out: &mut Vec<u8>) {
-    while 0x7f < number {
-        out.push(0x80 | u8::try_from(number & 0x7f).unwrap_or(0));
-        number >>= 7;
-    }
-    out.push(u8::try_from(number).unwrap_or(0));
+fn varint(number: usize, out: &mut Vec<u8>) {
+    prost::encoding::encode_varint(number as u64, out);
 }

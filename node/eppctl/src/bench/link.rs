@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use convoy_system::clock;
 use h2::{
-    Ping, RecvStream, SendStream,
+    Ping, SendStream,
     client::{Builder, SendRequest},
 };
 use http::Request;
@@ -38,18 +38,18 @@ const CONNECTION_WINDOW_BYTES: u32 = 24 << 20;
 const PROCESS: &str = "/envoy.service.ext_proc.v3.ExternalProcessor/Process";
 
 /// Why there is no connection.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("cannot find {host}")]
-    Resolve { host: String, source: Arc<io::Error> },
+    Resolve { host: String, source: io::Error },
     #[error("cannot reach {target}")]
-    Tcp { target: String, source: Arc<io::Error> },
+    Tcp { target: String, source: io::Error },
     #[error("{target} does not speak TLS; if it should not, add --plaintext")]
-    Tls { target: String, source: Arc<io::Error> },
+    Tls { target: String, source: io::Error },
     #[error("{target} speaks TLS, but not HTTP/2: it did not agree to the protocol h2")]
     NotHttp2 { target: String },
     #[error("{target} does not speak HTTP/2{}", if *.plaintext { "; if it speaks TLS, leave out --plaintext" } else { "" })]
-    Http2 { target: String, plaintext: bool, source: Option<Arc<h2::Error>> },
+    Http2 { target: String, plaintext: bool, source: Option<h2::Error> },
     #[error("{target} did not {} within {CONNECT_TIMEOUT:?}{}", .step, if *.plaintext { "; if it speaks TLS, leave out --plaintext" } else { "" })]
     Timeout { target: String, step: &'static str, plaintext: bool },
 }
@@ -63,22 +63,28 @@ pub(super) struct BenchTarget {
     pub(super) tls: Option<Arc<ClientConfig>>,
 }
 
+impl BenchTarget {
+    fn late(&self, step: &'static str) -> ConnectError {
+        ConnectError::Timeout { target: self.address.clone(), step, plaintext: self.tls.is_none() }
+    }
+}
+
 /// The connection of one thread.
 #[derive(Debug)]
 pub(super) struct BenchConnection {
     target: BenchTarget,
     request: Request<()>,
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
 }
 
 #[derive(Debug)]
-enum State {
-    Up(Up),
-    Down { since: Instant, cause: ConnectError },
+enum ConnectionState {
+    Up(OpenConnection),
+    Down { since: Instant, fault: ExchangeFault },
 }
 
 #[derive(Debug)]
-struct Up {
+struct OpenConnection {
     client: SendRequest<Bytes>,
     driver: AbortHandle,
 }
@@ -98,40 +104,40 @@ impl BenchConnection {
             .body(())
             .map_err(|error| ConnectError::Resolve {
                 host: target.address.clone(),
-                source: Arc::new(io::Error::other(error)),
+                source: io::Error::other(error),
             })?;
-        let state = Mutex::new(State::Up(connect(&target).await?));
+        let state = Mutex::new(ConnectionState::Up(connect(&target).await?));
         Ok(Self { target, request, state })
     }
 
     /// Opens a stream, over a new connection if the old one accepts none.
     pub(super) async fn stream(&self) -> Result<OpenedStream, ExchangeFault> {
         let mut state = self.state.lock().await;
-        if let State::Up(up) = &mut *state
+        if let ConnectionState::Up(up) = &mut *state
             && let Some(opened) = self.stream_on(up).await
         {
             return Ok(opened);
         }
-        if let State::Down { since, cause } = &*state
+        if let ConnectionState::Down { since, fault } = &*state
             && clock::now().saturating_duration_since(*since) < RECONNECT_INTERVAL
         {
-            return Err(ExchangeFault::connect(cause));
+            return Err(fault.clone());
         }
         match connect(&self.target).await {
             Ok(mut up) => {
                 let opened = self.stream_on(&mut up).await;
-                *state = State::Up(up);
+                *state = ConnectionState::Up(up);
                 opened.ok_or_else(|| ExchangeFault::ConnectionLost { cause: "at once".to_owned() })
             }
             Err(cause) => {
-                let fault = ExchangeFault::connect(&cause);
-                *state = State::Down { since: clock::now(), cause };
+                let fault = ExchangeFault::Connect { cause: convoy_system::chain(&cause) };
+                *state = ConnectionState::Down { since: clock::now(), fault: fault.clone() };
                 Err(fault)
             }
         }
     }
 
-    async fn stream_on(&self, up: &mut Up) -> Option<OpenedStream> {
+    async fn stream_on(&self, up: &mut OpenConnection) -> Option<OpenedStream> {
         // Each stream gets its own handle: a shared one waits until the previous stream has been sent.
         let mut client = up.client.clone().ready().await.ok()?;
         client.send_request(self.request.clone(), false).ok()
@@ -140,45 +146,37 @@ impl BenchConnection {
 
 impl Drop for BenchConnection {
     fn drop(&mut self) {
-        if let State::Up(up) = self.state.get_mut() {
+        if let ConnectionState::Up(up) = self.state.get_mut() {
             up.driver.abort();
         }
     }
 }
 
-impl ExchangeFault {
-    fn connect(error: &ConnectError) -> Self {
-        Self::Connect { cause: convoy_system::chain(error) }
-    }
-}
-
-async fn connect(target: &BenchTarget) -> Result<Up, ConnectError> {
+async fn connect(target: &BenchTarget) -> Result<OpenConnection, ConnectError> {
     let name = &target.address;
-    let plaintext = target.tls.is_none();
-    let late = |step| ConnectError::Timeout { target: name.clone(), step, plaintext };
     let tcp = timeout(CONNECT_TIMEOUT, TcpStream::connect(name));
-    let tcp = tcp.await.map_err(|_| late("take the connection"))?;
+    let tcp = tcp.await.map_err(|_| target.late("take the connection"))?;
     let tcp = tcp
         .and_then(|tcp| tcp.set_nodelay(true).map(|()| tcp))
-        .map_err(|source| ConnectError::Tcp { target: name.clone(), source: Arc::new(source) })?;
+        .map_err(|source| ConnectError::Tcp { target: name.clone(), source })?;
     let Some(config) = &target.tls else { return http2(target, tcp).await };
     let host = name.rsplit_once(':').map_or(name.as_str(), |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let server = ServerName::try_from(host.to_owned()).map_err(|error| ConnectError::Resolve {
         host: host.to_owned(),
-        source: Arc::new(io::Error::other(error)),
+        source: io::Error::other(error),
     })?;
     let tls = TlsConnector::from(Arc::clone(config)).connect(server, tcp);
-    let tls = timeout(CONNECT_TIMEOUT, tls).await.map_err(|_| late("finish the TLS handshake"))?;
     let tls =
-        tls.map_err(|source| ConnectError::Tls { target: name.clone(), source: Arc::new(source) })?;
+        timeout(CONNECT_TIMEOUT, tls).await.map_err(|_| target.late("finish the TLS handshake"))?;
+    let tls = tls.map_err(|source| ConnectError::Tls { target: name.clone(), source })?;
     if tls.get_ref().1.alpn_protocol() != Some(b"h2") {
         return Err(ConnectError::NotHttp2 { target: name.clone() });
     }
     http2(target, tls).await
 }
 
-async fn http2<T>(target: &BenchTarget, io: T) -> Result<Up, ConnectError>
+async fn http2<T>(target: &BenchTarget, io: T) -> Result<OpenConnection, ConnectError>
 where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
@@ -186,7 +184,7 @@ where
     let failed = |source: Option<h2::Error>| ConnectError::Http2 {
         target: target.address.clone(),
         plaintext: target.tls.is_none(),
-        source: source.map(Arc::new),
+        source,
     };
     let (client, mut connection) = Builder::new()
         .initial_window_size(STREAM_WINDOW_BYTES)
@@ -211,18 +209,8 @@ where
         ended = &mut driver => Ok(Err(ended.ok().and_then(Result::err))),
     };
     match answered {
-        Ok(Ok(())) => Ok(Up { client, driver: abort }),
+        Ok(Ok(())) => Ok(OpenConnection { client, driver: abort }),
         Ok(Err(error)) => Err(failed(error)),
-        Err(_) => Err(ConnectError::Timeout {
-            target: target.address.clone(),
-            step: "answer a ping",
-            plaintext: target.tls.is_none(),
-        }),
+        Err(_) => Err(target.late("answer a ping")),
     }
-}
-
-/// Returns the flow-control credit of received data.
-pub(super) fn release(stream: &mut RecvStream, bytes: usize) {
-    // An error means that the stream has ended and needs no credit.
-    let _ = stream.flow_control().release_capacity(bytes);
 }

@@ -2,7 +2,7 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use super::fault::ExchangeFault;
+use super::{fault::ExchangeFault, grpc::PREFIX_BYTES};
 
 /// gRPC's default limit on a message.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -16,9 +16,6 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    /// Flag and length before each message.
-    pub(super) const PREFIX_BYTES: usize = 5;
-
     /// Adds data. Before the next call, [`Self::next`] must have returned `None`.
     pub(super) fn push(&mut self, data: Bytes) {
         if self.gathered.is_empty() && self.arrived.is_empty() {
@@ -34,11 +31,11 @@ impl Messages {
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, ExchangeFault> {
         if self.gathered.is_empty() {
             let Some(length) = whole(&self.arrived)? else { return Ok(None) };
-            self.arrived.advance(Self::PREFIX_BYTES);
+            self.arrived.advance(PREFIX_BYTES);
             return Ok(Some(self.arrived.split_to(length)));
         }
         let Some(length) = whole(&self.gathered)? else { return Ok(None) };
-        self.gathered.advance(Self::PREFIX_BYTES);
+        self.gathered.advance(PREFIX_BYTES);
         Ok(Some(self.gathered.split_to(length).freeze()))
     }
 
@@ -50,7 +47,7 @@ impl Messages {
 
 /// The length of the message at the front, if it is all there.
 fn whole(bytes: &[u8]) -> Result<Option<usize>, ExchangeFault> {
-    let Some(&[flag, l0, l1, l2, l3]) = bytes.first_chunk::<{ Messages::PREFIX_BYTES }>() else {
+    let Some(&[flag, l0, l1, l2, l3]) = bytes.first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
     };
     let length = usize::try_from(u32::from_be_bytes([l0, l1, l2, l3])).unwrap_or(usize::MAX);
@@ -59,7 +56,7 @@ fn whole(bytes: &[u8]) -> Result<Option<usize>, ExchangeFault> {
             if flag == 0 { format!("{length} bytes long") } else { "compressed".to_owned() };
         return Err(ExchangeFault::Unreadable { cause });
     }
-    Ok((Messages::PREFIX_BYTES + length <= bytes.len()).then_some(length))
+    Ok((PREFIX_BYTES + length <= bytes.len()).then_some(length))
 }
 
 #[cfg(test)]

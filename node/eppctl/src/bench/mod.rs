@@ -35,8 +35,6 @@ mod arrivals;
 
 mod exchange;
 
-mod context;
-
 mod check;
 
 mod fault;

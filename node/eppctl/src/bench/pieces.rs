@@ -6,10 +6,7 @@ use bytes::{Bytes, BytesMut};
 use convoy_proto::ext_proc::{HttpBody, ProcessingRequest, processing_request::Request as Part};
 use prost::Message;
 
-use super::settings::ClientProtocol;
-
-/// gRPC's flag and length before each message.
-pub(super) const PREFIX_BYTES: usize = 5;
+use super::{grpc, settings::ClientProtocol};
 
 /// A body chunk as it is sent, and the part of it that comes back.
 #[derive(Clone, Debug)]
@@ -46,13 +43,17 @@ impl BodyPieces<'_> {
         }
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &BodyPiece> {
+        (0..).map_while(|nth| self.get(nth))
+    }
+
     pub(super) fn len(&self) -> usize {
         self.shared.len()
     }
 }
 
 impl BodyPiece {
-    /// The messages of a body, with an end as Envoy makes it of what the other side speaks.
+    /// The messages of a body, ended as Envoy ends one from a side that `speaks` this protocol.
     pub(super) fn all<'a>(
         part: fn(HttpBody) -> Part,
         bodies: impl Iterator<Item = &'a [u8]>,
@@ -102,10 +103,8 @@ pub(super) fn overwritten(message: &Bytes, at: usize, with: &[u8]) -> Bytes {
 
 pub(super) fn framed(message: &ProcessingRequest) -> Bytes {
     let length = message.encoded_len();
-    let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + length);
-    bytes.extend_from_slice(&[0]);
-    // A chunk is at most 1 MiB.
-    bytes.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+    let mut bytes = BytesMut::with_capacity(grpc::PREFIX_BYTES + length);
+    bytes.extend_from_slice(&grpc::prefix(length));
     message.encode(&mut bytes).expect("the buffer grows");
     bytes.freeze()
 }

@@ -7,8 +7,7 @@
 
 use std::{
     cell::RefCell,
-    cmp::Reverse,
-    collections::BinaryHeap,
+    collections::BTreeMap,
     future::poll_fn,
     io,
     os::fd::AsFd as _,
@@ -31,39 +30,11 @@ pub(super) struct PreciseTimer {
 
 #[derive(Debug, Default)]
 struct SleepingTasks {
-    /// Ordered by deadline, the earliest first.
-    times: BinaryHeap<Reverse<SleepingTask>>,
+    /// By deadline, then by arrival.
+    wakers: BTreeMap<(Instant, u64), Waker>,
     /// The deadline that the timer is set to.
     set_to: Option<Instant>,
     entries: u64,
-}
-
-/// Ordered by deadline, then by arrival.
-#[derive(Debug)]
-struct SleepingTask {
-    until: Instant,
-    nth: u64,
-    waker: Waker,
-}
-
-impl PartialEq for SleepingTask {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for SleepingTask {}
-
-impl PartialOrd for SleepingTask {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for SleepingTask {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.until, self.nth).cmp(&(other.until, other.nth))
-    }
 }
 
 impl PreciseTimer {
@@ -92,10 +63,8 @@ impl PreciseTimer {
                 return Poll::Pending;
             }
             entered = Some(context.waker().clone());
-            Poll::Ready(match self.enter(until, context.waker().clone()) {
-                Ok(()) => return Poll::Pending,
-                Err(error) => Err(error),
-            })
+            self.enter(until, context.waker().clone())?;
+            Poll::Pending
         })
         .await
     }
@@ -119,11 +88,11 @@ impl PreciseTimer {
         }
         let now = clock::now();
         let mut waiting = self.waiting.borrow_mut();
-        while let Some(entry) = waiting.take_due(now) {
-            entry.waker.wake();
+        while let Some((_, waker)) = waiting.take_due(now) {
+            waker.wake();
         }
         waiting.set_to = None;
-        let next = waiting.times.peek().map(|Reverse(entry)| entry.until);
+        let next = waiting.wakers.keys().next().map(|(until, _)| *until);
         next.map_or(Ok(()), |next| self.set(&mut waiting, next))
     }
 
@@ -131,7 +100,7 @@ impl PreciseTimer {
         let mut waiting = self.waiting.borrow_mut();
         waiting.entries += 1;
         let nth = waiting.entries;
-        waiting.times.push(Reverse(SleepingTask { until, nth, waker }));
+        waiting.wakers.insert((until, nth), waker);
         if waiting.set_to.is_some_and(|set_to| set_to <= until) {
             return Ok(());
         }
@@ -147,12 +116,8 @@ impl PreciseTimer {
 }
 
 impl SleepingTasks {
-    fn take_due(&mut self, now: Instant) -> Option<SleepingTask> {
-        let Reverse(first) = self.times.peek()?;
-        if now < first.until {
-            return None;
-        }
-        self.times.pop().map(|Reverse(entry)| entry)
+    fn take_due(&mut self, now: Instant) -> Option<((Instant, u64), Waker)> {
+        Some(self.wakers.first_entry().filter(|first| first.key().0 <= now)?.remove_entry())
     }
 }
 
@@ -184,11 +149,11 @@ mod tests {
         let (mut tasks, start) = (SleepingTasks::default(), clock::now());
         for (nth, micros) in (0..).zip([3000, 500, 1700, 500]) {
             let until = start + Duration::from_micros(micros);
-            tasks.times.push(Reverse(SleepingTask { until, nth, waker: Waker::noop().clone() }));
+            tasks.wakers.insert((until, nth), Waker::noop().clone());
         }
         let mut due = |micros| {
             let now = start + Duration::from_micros(micros);
-            std::iter::from_fn(|| tasks.take_due(now)).map(|task| task.nth).collect::<Vec<_>>()
+            std::iter::from_fn(|| tasks.take_due(now)).map(|((_, nth), _)| nth).collect::<Vec<_>>()
         };
         assert_eq!([due(499), due(1700), due(9000)], [vec![], vec![1, 3, 2], vec![0]]);
     }

@@ -46,11 +46,6 @@ impl MeasuredProcess {
         found().map_err(|source| ProcessError { id, source })
     }
 
-    /// This process.
-    pub(super) fn own() -> Result<Self, ProcessError> {
-        Self::find(std::process::id())
-    }
-
     pub(super) fn read(&self) -> Result<ProcessUsage, ProcessError> {
         let id = self.id;
         let read = || {
@@ -100,7 +95,7 @@ mod tests {
 
     #[test]
     fn the_own_process_uses_time_and_memory() {
-        let process = MeasuredProcess::own().unwrap();
+        let process = MeasuredProcess::find(std::process::id()).unwrap();
         let before = process.read().unwrap();
         assert!(Duration::ZERO < before.cpu && 0 < before.rss_bytes);
         assert!(before.cpu < process.read().unwrap().cpu);

@@ -1,6 +1,10 @@
 //! The report of a run, as JSON and as text. `help` documents the JSON.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Display, Formatter},
+    time::Duration,
+};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -9,11 +13,9 @@ use super::{
     processes::ProcessUsage,
     settings::{Arrivals, BenchApi, ClientProtocol, LoadPattern, Observation, Settings},
     sizes::float,
-    tally::{BenchTally, MessageTraffic},
+    tally::{BenchTally, Errors, RequestCounts},
     trace::RecordedRequest,
 };
-
-mod table;
 
 /// The report of a run.
 #[derive(Clone, Debug, Serialize)]
@@ -32,7 +34,7 @@ pub struct BenchReport {
     bytes: Pair,
     picks: BTreeMap<String, u64>,
     prefix_found: Option<f64>,
-    errors: BTreeMap<String, ErrorReport>,
+    errors: BTreeMap<String, Errors>,
     warm_up_errors: u64,
     processes: Vec<ProcessReport>,
     generator: Option<ProcessReport>,
@@ -61,13 +63,8 @@ struct ReportedProfile {
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct ReportedRequests {
-    due: u64,
-    completed: u64,
-    failed: u64,
-    not_sent: u64,
-    unobserved: u64,
-    sent_late: u64,
-    finished_in_window: u64,
+    #[serde(flatten)]
+    counts: RequestCounts,
     per_second: f64,
 }
 
@@ -95,12 +92,6 @@ struct Latency {
 struct Pair {
     sent: u64,
     received: u64,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct ErrorReport {
-    count: u64,
-    first: String,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -145,7 +136,14 @@ impl BenchReport {
         costs: &[Cost],
         generator: Option<&Cost>,
     ) -> Self {
-        let finished = tally.counts.finished_in_window;
+        let (finished, window_s) =
+            (tally.counts.finished_in_window, settings.duration.as_secs_f64());
+        let per_second = rounded(number(finished) / window_s);
+        let process = |cost: &Cost| ProcessReport {
+            pid: cost.pid,
+            command: cost.command.clone(),
+            cost: CostReport::new(cost, finished),
+        };
         Self {
             target: settings.target.clone(),
             seed: settings.seed,
@@ -153,16 +151,18 @@ impl BenchReport {
             plaintext: settings.plaintext,
             load: LoadReport::new(&settings.load),
             profile: ReportedProfile::new(settings),
-            observation: match settings.observation {
-                Observation::Full => "full",
-                Observation::Off => "off",
-                Observation::Any => "any",
+            observation: name(&Observation::NAMES, settings.observation),
+            window_s,
+            requests: ReportedRequests { counts: tally.counts, per_second },
+            latency_us: Latencies {
+                pick: Latency::of(&tally.times.pick),
+                pick_since_due: Latency::of(&tally.times.pick_since_due),
+                exchange: Latency::of(&tally.times.exchange),
+                token: Latency::of(&tally.times.token),
+                send_delay: Latency::of(&tally.times.send_delay),
             },
-            window_s: settings.duration.as_secs_f64(),
-            requests: ReportedRequests::new(tally, settings.duration),
-            latency_us: Latencies::new(tally),
-            messages: pair(tally, |traffic| traffic.messages),
-            bytes: pair(tally, |traffic| traffic.bytes),
+            messages: Pair { sent: tally.sent.messages, received: tally.received.messages },
+            bytes: Pair { sent: tally.sent.bytes, received: tally.received.bytes },
             picks: tally.picks.clone(),
             prefix_found: match &settings.load {
                 LoadPattern::Recorded { traffic, .. } => {
@@ -170,23 +170,16 @@ impl BenchReport {
                 }
                 LoadPattern::Open { .. } | LoadPattern::Closed { .. } => None,
             },
-            errors: tally
-                .errors
-                .iter()
-                .map(|(kind, errors)| {
-                    let report = ErrorReport { count: errors.count, first: errors.first.clone() };
-                    (kind.clone(), report)
-                })
-                .collect(),
+            errors: tally.errors.clone(),
             warm_up_errors: tally.counts.warm_up_errors,
-            processes: costs.iter().map(|cost| ProcessReport::new(cost, finished)).collect(),
-            generator: generator.map(|cost| ProcessReport::new(cost, finished)),
+            processes: costs.iter().map(process).collect(),
+            generator: generator.map(process),
         }
     }
 
     /// True if every request succeeded and every measured process is still running.
     pub fn is_good(&self) -> bool {
-        let ReportedRequests { due, completed, .. } = self.requests;
+        let RequestCounts { due, completed, .. } = self.requests.counts;
         0 < completed
             && completed == due
             && self.warm_up_errors == 0
@@ -202,13 +195,9 @@ impl BenchReport {
 impl LoadReport {
     fn new(load: &LoadPattern) -> Self {
         match load {
-            &LoadPattern::Open { per_second, arrivals } => Self::Open {
-                rate: per_second,
-                arrivals: match arrivals {
-                    Arrivals::Poisson => "poisson",
-                    Arrivals::Uniform => "uniform",
-                },
-            },
+            &LoadPattern::Open { per_second, arrivals } => {
+                Self::Open { rate: per_second, arrivals: name(&Arrivals::NAMES, arrivals) }
+            }
             &LoadPattern::Closed { concurrency } => Self::Closed { concurrency },
             LoadPattern::Recorded { traffic, speed } => {
                 Self::Recorded { replayed: traffic.requests().len(), speed: *speed }
@@ -221,68 +210,36 @@ impl ReportedProfile {
     fn new(settings: &Settings) -> Self {
         let is_recorded = matches!(settings.load, LoadPattern::Recorded { .. });
         let is_generated = !is_recorded && settings.request.body.is_none();
-        let [input_tokens, output_tokens] = mean_tokens(settings);
+        let (input_tokens, output_tokens) = mean_tokens(settings);
         Self {
             input_tokens,
-            output_tokens: output_tokens.unwrap_or(0),
+            output_tokens,
             token_gap_us: micros(settings.answer.token_gap.as_secs_f64() * 1e9),
             time_to_first_token_us: micros(settings.answer.time_to_first_token.as_secs_f64() * 1e9),
             conversations: is_generated.then_some(settings.request.conversations),
             shared_prefix: is_generated.then_some(settings.request.shared_prefix),
-            api: name(settings.request.api),
-            client: match settings.request.client {
-                ClientProtocol::Http1 => "http1",
-                ClientProtocol::Http2 => "http2",
-            },
+            api: name(&BenchApi::NAMES, settings.request.api),
+            client: name(&ClientProtocol::NAMES, settings.request.client),
             chunk_bytes: settings.request.chunk_bytes,
         }
     }
 }
 
-/// Tokens of a request and an answer, of which there is none in a request without a body.
-fn mean_tokens(settings: &Settings) -> [Option<usize>; 2] {
+/// The mean tokens of a request, unless it has no body, and of an answer.
+fn mean_tokens(settings: &Settings) -> (Option<usize>, usize) {
     let LoadPattern::Recorded { traffic, .. } = &settings.load else {
-        return [settings.request.input_tokens, Some(settings.answer.output_tokens)];
+        return (settings.request.input_tokens, settings.answer.output_tokens);
     };
     let requests = traffic.requests();
     let mean = |of: fn(&RecordedRequest) -> usize| {
-        Some(requests.iter().map(of).sum::<usize>() / requests.len().max(1))
+        requests.iter().map(of).sum::<usize>() / requests.len().max(1)
     };
-    [mean(|request| request.input_tokens), mean(|request| request.output_tokens)]
+    (Some(mean(|request| request.input_tokens)), mean(|request| request.output_tokens))
 }
 
-fn name(api: BenchApi) -> &'static str {
-    let mut names = BenchApi::NAMES.iter();
-    names.find(|(_, named)| *named == api).map_or("", |(name, _)| name)
-}
-
-impl ReportedRequests {
-    fn new(tally: &BenchTally, window: Duration) -> Self {
-        let counts = tally.counts;
-        Self {
-            due: counts.due,
-            completed: counts.completed,
-            failed: counts.failed,
-            not_sent: counts.not_sent,
-            unobserved: counts.unobserved,
-            sent_late: counts.sent_late,
-            finished_in_window: counts.finished_in_window,
-            per_second: rounded(number(counts.finished_in_window) / window.as_secs_f64()),
-        }
-    }
-}
-
-impl Latencies {
-    fn new(tally: &BenchTally) -> Self {
-        let times = &tally.times;
-        Self {
-            pick: Latency::of(&times.pick),
-            pick_since_due: Latency::of(&times.pick_since_due),
-            exchange: Latency::of(&times.exchange),
-            token: Latency::of(&times.token),
-            send_delay: Latency::of(&times.send_delay),
-        }
-    }
+/// The word for `value` on the command line.
+fn name<T: Copy + PartialEq>(names: &[(&'static str, T)], value: T) -> &'static str {
+    names.iter().find(|(_, named)| *named == value).map_or("", |(name, _)| name)
 }
 
 impl Latency {
@@ -297,12 +254,6 @@ impl Latency {
             p99_9: at(0.999),
             max: micros(number(nanos.max())),
         })
-    }
-}
-
-impl ProcessReport {
-    fn new(cost: &Cost, finished: u64) -> Self {
-        Self { pid: cost.pid, command: cost.command.clone(), cost: CostReport::new(cost, finished) }
     }
 }
 
@@ -330,10 +281,6 @@ impl CostReport {
     }
 }
 
-fn pair(tally: &BenchTally, what: impl Fn(&MessageTraffic) -> u64) -> Pair {
-    Pair { sent: what(&tally.sent), received: what(&tally.received) }
-}
-
 fn micros(nanos: f64) -> f64 {
     rounded(nanos / 1e3)
 }
@@ -345,4 +292,149 @@ fn rounded(number: f64) -> f64 {
 
 fn number(count: u64) -> f64 {
     float(usize::try_from(count).unwrap_or(usize::MAX))
+}
+
+impl Display for BenchReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.head(f)?;
+        self.requests(f)?;
+        self.latencies(f)?;
+        self.processes(f)?;
+        self.faults(f)
+    }
+}
+
+impl BenchReport {
+    fn head(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let profile = &self.profile;
+        write!(f, "{} over {} connections", self.target, self.connections)?;
+        writeln!(f, "{}", if self.plaintext { ", plaintext" } else { ", TLS" })?;
+        match self.load {
+            LoadReport::Open { rate, arrivals } => write!(f, "{rate} requests/s, {arrivals}")?,
+            LoadReport::Closed { concurrency } => write!(f, "{concurrency} at a time")?,
+            LoadReport::Recorded { replayed, speed } => {
+                write!(f, "{replayed} recorded requests, {speed} times as fast")?;
+            }
+        }
+        match profile.input_tokens {
+            Some(tokens) => write!(f, "; {tokens} tokens in, {} out", profile.output_tokens)?,
+            None => f.write_str("; without body")?,
+        }
+        if 0.0 < profile.token_gap_us {
+            write!(f, ", {} ms apart", profile.token_gap_us / 1e3)?;
+        }
+        writeln!(f, "; measured for {} s, seed {}\n", self.window_s, self.seed)
+    }
+
+    fn requests(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let ReportedRequests { counts: requests, per_second } = self.requests;
+        writeln!(
+            f,
+            "requests   {} of {} succeeded; {per_second:.1} ended per second",
+            requests.completed, requests.due
+        )?;
+        let notes = [
+            (requests.failed, "failed"),
+            (requests.not_sent, "not sent, too many in flight"),
+            (requests.sent_late, "sent more than 1 ms late"),
+            (requests.unobserved, "without observation of the response by the picker"),
+        ];
+        for (count, what) in notes.iter().filter(|(count, _)| 0 < *count) {
+            writeln!(f, "           {count} {what}")?;
+        }
+        writeln!(
+            f,
+            "messages   {} sent ({} bytes), {} received ({} bytes)",
+            self.messages.sent, self.bytes.sent, self.messages.received, self.bytes.received
+        )?;
+        writeln!(f, "picks      {} endpoints; the busiest got {}", self.picks.len(), {
+            self.picks.values().max().unwrap_or(&0)
+        })?;
+        let Some(found) = self.prefix_found else { return Ok(()) };
+        writeln!(
+            f,
+            "prefixes   {:.1} % of the prompts' tokens were sent where they had been before",
+            100.0 * found
+        )
+    }
+
+    fn latencies(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let latencies = &self.latency_us;
+        let rows = [
+            ("pick", &latencies.pick),
+            ("pick since due", &latencies.pick_since_due),
+            ("exchange", &latencies.exchange),
+            ("token", &latencies.token),
+            ("send delay", &latencies.send_delay),
+        ];
+        writeln!(
+            f,
+            "\n{:<15}{:>10}{:>10}{:>10}{:>10}{:>10}{:>10}",
+            "ms", "mean", "p50", "p90", "p99", "p99.9", "max"
+        )?;
+        for (name, latency) in rows {
+            let Some(Latency { mean, p50, p90, p99, p99_9, max, .. }) = *latency else { continue };
+            write!(f, "{name:<15}")?;
+            for micros in [mean, p50, p90, p99, p99_9, max] {
+                write!(f, "{:>10.3}", micros / 1e3)?;
+            }
+            writeln!(f)?;
+        }
+        Ok(())
+    }
+
+    fn processes(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "\n{:<25}{:>12}{:>12}{:>10}{:>10}{:>10}{:>10}",
+            "process", "us/request", "above idle", "cores", "idle", "RSS MiB", "peak"
+        )?;
+        for process in self.processes.iter().chain(&self.generator) {
+            let ProcessReport { pid, command, cost } = process;
+            write!(f, "{:<25}", format!("{command} ({pid})"))?;
+            match cost {
+                Some(cost) => row(f, cost)?,
+                None => writeln!(f, "  ended before the window did")?,
+            }
+        }
+        Ok(())
+    }
+
+    fn faults(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        if 0 < self.warm_up_errors {
+            writeln!(f, "\n{} requests failed before the window", self.warm_up_errors)?;
+        }
+        for (kind, errors) in &self.errors {
+            writeln!(f, "\n{} x {kind}; the first: {}", errors.count, errors.first)?;
+        }
+        // Arrivals are random, so this compares with the requests that were due, not with the rate.
+        let ended = self.requests.per_second * self.window_s;
+        if let LoadReport::Open { .. } = self.load
+            && ended < 0.9 * number(self.requests.counts.due)
+            && self.errors.is_empty()
+        {
+            writeln!(
+                f,
+                "\nFewer requests ended than were due: the picker or this machine cannot keep up, or the \
+                 warm-up was shorter than a response."
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn row(f: &mut Formatter<'_>, cost: &CostReport) -> fmt::Result {
+    let optional = |number: Option<f64>, digits: usize| {
+        number.map_or_else(|| "-".to_owned(), |number| format!("{number:.digits$}"))
+    };
+    writeln!(
+        f,
+        "{:>12}{:>12}{:>10.3}{:>10}{:>10}{:>10}",
+        optional(cost.cpu_us_per_request, 1),
+        optional(cost.cpu_us_per_request_above_idle, 1),
+        cost.cores,
+        optional(cost.idle_cores, 3),
+        cost.rss_bytes >> 20,
+        cost.rss_peak_bytes >> 20,
+    )
 }

@@ -42,91 +42,67 @@ pub enum BenchError {
 /// Makes the run that `settings` describes, and blocks until it has ended.
 pub fn run(settings: Settings) -> Result<BenchReport, BenchError> {
     let settings = Arc::new(settings);
-    let processes = settings
-        .processes
-        .iter()
-        .map(|id| MeasuredProcess::find(*id))
-        .collect::<Result<Vec<_>, _>>()?;
-    let own = MeasuredProcess::own()?;
-    let workers = Workers::connect(&settings)?;
-    let all: Vec<&MeasuredProcess> = processes.iter().chain([&own]).collect();
-    let idle = measure_idle(&all, settings.idle);
+    // The generator measures itself, too.
+    let ids = settings.processes.iter().copied().chain([std::process::id()]);
+    let processes = ids.map(MeasuredProcess::find).collect::<Result<Vec<_>, _>>()?;
+    let workers = connect(&settings)?;
+    let idle = measure_idle(&processes, settings.idle);
     let at = clock::now() + START_DELAY;
     let start = at + settings.warm_up;
     let window = Window { start, end: start + settings.duration };
-    let threads = workers.start(WorkerStart { at, window });
-    let mut costs = measure(&all, window, &idle);
-    let tally = add_up(threads, window)?;
+    let mut threads = Vec::new();
+    for worker in workers {
+        // A worker that has ended is noticed when its thread is joined.
+        let _ = worker.start.send(WorkerStart { at, window });
+        threads.push(worker.thread);
+    }
+    let mut costs = measure(&processes, window, idle);
+    let mut tally = BenchTally::new(window);
+    for thread in threads {
+        tally.add(thread.join().ok().flatten().ok_or(WorkerError::Ended)?);
+    }
     let generator = costs.pop();
     Ok(BenchReport::new(&settings, &tally, &costs, generator.as_ref()))
 }
 
-/// The threads that generate the load.
-struct Workers {
-    threads: Vec<JoinHandle<Option<BenchTally>>>,
-    starts: Vec<oneshot::Sender<WorkerStart>>,
+/// A thread that generates load, and waits for its start.
+struct ConnectedWorker {
+    thread: JoinHandle<Option<BenchTally>>,
+    start: oneshot::Sender<WorkerStart>,
 }
 
-impl Workers {
-    fn connect(settings: &Arc<Settings>) -> Result<Self, BenchError> {
-        let tls = if settings.plaintext {
-            None
-        } else {
-            Some(tls::any_certificate().map_err(|source| BenchError::Tls { source })?)
+/// Starts a worker for each connection, and waits until all have connected.
+fn connect(settings: &Arc<Settings>) -> Result<Vec<ConnectedWorker>, BenchError> {
+    let tls = (!settings.plaintext).then(tls::any_certificate).transpose();
+    let tls = tls.map_err(|source| BenchError::Tls { source })?;
+    let target = BenchTarget { address: settings.target.clone(), tls };
+    let workload = Arc::new(BenchWorkload::of(settings));
+    let (connected, outcomes) = mpsc::channel();
+    let mut workers = Vec::new();
+    for nth in 0..settings.connections {
+        let (start, starting) = oneshot::channel();
+        let arguments = WorkerArguments {
+            target: target.clone(),
+            settings: Arc::clone(settings),
+            workload: Arc::clone(&workload),
+            nth,
+            connected: connected.clone(),
+            start: starting,
         };
-        let target = BenchTarget { address: settings.target.clone(), tls };
-        let workload = Arc::new(BenchWorkload::of(settings));
-        let (connected, outcomes) = mpsc::channel();
-        let mut threads = Vec::new();
-        let mut starts = Vec::new();
-        for nth in 0..settings.connections {
-            let (start, starting) = oneshot::channel();
-            let arguments = WorkerArguments {
-                target: target.clone(),
-                settings: Arc::clone(settings),
-                workload: Arc::clone(&workload),
-                nth,
-                connected: connected.clone(),
-                start: starting,
-            };
-            let thread = thread::Builder::new().name(format!("bench-{nth}"));
-            threads.push(
-                thread
-                    .spawn(move || work(arguments))
-                    .map_err(|source| BenchError::Thread { source })?,
-            );
-            starts.push(start);
-        }
-        drop(connected);
-        for _ in 0..settings.connections {
-            outcomes.recv().map_err(|_| WorkerError::Ended)??;
-        }
-        Ok(Self { threads, starts })
+        let thread = thread::Builder::new().name(format!("bench-{nth}"));
+        let thread = thread.spawn(move || work(arguments));
+        let thread = thread.map_err(|source| BenchError::Thread { source })?;
+        workers.push(ConnectedWorker { thread, start });
     }
-
-    fn start(self, start: WorkerStart) -> Vec<JoinHandle<Option<BenchTally>>> {
-        for worker in self.starts {
-            // A worker that has ended is noticed when its thread is joined.
-            let _ = worker.send(start);
-        }
-        self.threads
+    drop(connected);
+    for _ in &workers {
+        outcomes.recv().map_err(|_| WorkerError::Ended)??;
     }
-}
-
-/// Waits for all workers and adds up their counts.
-fn add_up(
-    threads: Vec<JoinHandle<Option<BenchTally>>>,
-    window: Window,
-) -> Result<BenchTally, WorkerError> {
-    let mut sum = BenchTally::new(window);
-    for thread in threads {
-        sum.add(thread.join().ok().flatten().ok_or(WorkerError::Ended)?);
-    }
-    Ok(sum)
+    Ok(workers)
 }
 
 /// The CPU cores that each process uses without load; none if `time` is zero.
-fn measure_idle(processes: &[&MeasuredProcess], time: Duration) -> Vec<Option<f64>> {
+fn measure_idle(processes: &[MeasuredProcess], time: Duration) -> Vec<Option<f64>> {
     if time.is_zero() {
         return vec![None; processes.len()];
     }
@@ -143,40 +119,28 @@ fn measure_idle(processes: &[&MeasuredProcess], time: Duration) -> Vec<Option<f6
 }
 
 /// The CPU time and memory of each process within `window`.
-fn measure(processes: &[&MeasuredProcess], window: Window, idle: &[Option<f64>]) -> Vec<Cost> {
+fn measure(processes: &[MeasuredProcess], window: Window, idle: Vec<Option<f64>>) -> Vec<Cost> {
     sleep_until(window.start);
-    let before: Vec<_> = processes.iter().map(|process| process.read().ok()).collect();
+    let begin = |(process, idle_cores): (&MeasuredProcess, _)| {
+        let (pid, command, before) = (process.id, process.command.clone(), process.read().ok());
+        let (elapsed, rss_peak_bytes) = (Duration::ZERO, before.map_or(0, |read| read.rss_bytes));
+        Cost { pid, command, before, after: before, elapsed, rss_peak_bytes, idle_cores }
+    };
+    let mut costs: Vec<_> = processes.iter().zip(idle).map(begin).collect();
     let since = clock::now();
-    let mut peaks: Vec<u64> =
-        before.iter().map(|read| read.map_or(0, |read| read.rss_bytes)).collect();
-    let mut after = before.clone();
     loop {
         let next = clock::now() + MEMORY_INTERVAL;
         sleep_until(next.min(window.end));
-        let last = window.end <= next;
-        for ((process, after), peak) in processes.iter().zip(&mut after).zip(&mut peaks) {
-            *after = process.read().ok();
-            *peak = after.map_or(*peak, |read| read.rss_bytes.max(*peak));
+        for (process, cost) in processes.iter().zip(&mut costs) {
+            cost.after = process.read().ok();
+            cost.elapsed = clock::now().saturating_duration_since(since);
+            let rss_bytes = cost.after.map_or(0, |read| read.rss_bytes);
+            cost.rss_peak_bytes = cost.rss_peak_bytes.max(rss_bytes);
         }
-        if last {
-            break;
+        if window.end <= next {
+            return costs;
         }
     }
-    let elapsed = clock::now().saturating_duration_since(since);
-    let readings = before.into_iter().zip(after).zip(peaks.into_iter().zip(idle));
-    processes
-        .iter()
-        .zip(readings)
-        .map(|(process, ((before, after), (rss_peak_bytes, idle_cores)))| Cost {
-            pid: process.id,
-            command: process.command.clone(),
-            before,
-            after,
-            elapsed,
-            rss_peak_bytes,
-            idle_cores: *idle_cores,
-        })
-        .collect()
 }
 
 fn sleep_until(time: Instant) {

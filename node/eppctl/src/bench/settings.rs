@@ -32,6 +32,33 @@ pub struct Settings {
     pub processes: Vec<u32>,
 }
 
+/// The defaults of the flags. Those that depend on other flags are empty here.
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            target: String::new(),
+            plaintext: false,
+            connections: 2,
+            load: LoadPattern::Closed { concurrency: 0 },
+            request: RequestShape {
+                conversations: 64,
+                shared_prefix: 0.9,
+                model: "sim/llama".to_owned(),
+                ..RequestShape::default()
+            },
+            answer: AnswerShape::default(),
+            observation: Observation::Full,
+            duration: Duration::from_secs(15),
+            warm_up: Duration::ZERO,
+            idle: Duration::ZERO,
+            timeout: Duration::from_secs(10),
+            in_flight_max: 10_000,
+            seed: 1,
+            processes: Vec::new(),
+        }
+    }
+}
+
 /// What decides when the next request is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LoadPattern {
@@ -52,8 +79,13 @@ pub enum Arrivals {
     Uniform,
 }
 
+impl Arrivals {
+    pub(super) const NAMES: [(&str, Self); 2] =
+        [("poisson", Self::Poisson), ("uniform", Self::Uniform)];
+}
+
 /// The size and variety of requests.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct RequestShape {
     /// 4 bytes of prompt each; none: a GET without a body.
     pub input_tokens: Option<usize>,
@@ -94,7 +126,7 @@ pub enum BenchApi {
 
 impl BenchApi {
     /// Its names on the command line and in reports.
-    pub(super) const NAMES: [(&'static str, Self); 6] = [
+    pub(super) const NAMES: [(&str, Self); 6] = [
         ("chat", Self::Chat),
         ("completions", Self::Completions),
         ("messages", Self::Messages),
@@ -116,15 +148,18 @@ impl BenchApi {
 }
 
 /// The protocol of the gateway's client, which decides how Envoy splits a request's body.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientProtocol {
     /// Each read is one message, up to Envoy's buffer limit; an empty message with the end follows.
     Http1,
     /// Each DATA frame is a message; the last has the end.
+    #[default]
     Http2,
 }
 
 impl ClientProtocol {
+    pub(super) const NAMES: [(&str, Self); 2] = [("http1", Self::Http1), ("http2", Self::Http2)];
+
     /// The longest message that Envoy 1.40 was seen to send.
     pub(super) fn chunk_bytes(self) -> usize {
         match self {
@@ -135,7 +170,7 @@ impl ClientProtocol {
 }
 
 /// The response that is played as the model server's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AnswerShape {
     /// Events of the response; one more carries the usage.
     pub output_tokens: usize,
@@ -162,4 +197,9 @@ pub enum Observation {
     Off,
     /// Either.
     Any,
+}
+
+impl Observation {
+    pub(super) const NAMES: [(&str, Self); 3] =
+        [("full", Self::Full), ("off", Self::Off), ("any", Self::Any)];
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use hdrhistogram::Histogram;
+use serde::Serialize;
 
 use super::{fault::ExchangeFault, trace::RoutedRequest};
 
@@ -46,7 +47,7 @@ pub(super) struct BenchTally {
     pub(super) routed: Vec<RoutedRequest>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct RequestCounts {
     pub(super) due: u64,
     pub(super) completed: u64,
@@ -58,6 +59,7 @@ pub(super) struct RequestCounts {
     /// Whenever they were due.
     pub(super) finished_in_window: u64,
     /// Of requests that were due before the window.
+    #[serde(skip)]
     pub(super) warm_up_errors: u64,
 }
 
@@ -69,9 +71,14 @@ pub(super) struct MessageTraffic {
 }
 
 impl MessageTraffic {
-    pub(super) fn add(&mut self, bytes: usize) {
+    pub(super) fn count(&mut self, bytes: usize) {
         self.messages += 1;
         self.bytes += u64::try_from(bytes).unwrap_or(u64::MAX);
+    }
+
+    fn add(&mut self, other: Self) {
+        self.messages += other.messages;
+        self.bytes += other.bytes;
     }
 }
 
@@ -86,7 +93,7 @@ pub(super) struct ExchangeTimes {
 }
 
 /// Errors of one kind.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Errors {
     pub(super) count: u64,
     pub(super) first: String,
@@ -170,8 +177,8 @@ impl BenchTally {
     fn completes(&mut self, due: Instant, done: CompletedExchange, now: Instant) {
         self.counts.completed += 1;
         self.counts.unobserved += u64::from(done.unobserved);
-        self.sent = self.sent + done.sent;
-        self.received = self.received + done.received;
+        self.sent.add(done.sent);
+        self.received.add(done.received);
         record(&mut self.times.pick, done.picked_after);
         record(&mut self.times.pick_since_due, done.picked_at.saturating_duration_since(due));
         record(&mut self.times.exchange, now.saturating_duration_since(due));
@@ -193,9 +200,9 @@ impl BenchTally {
 
     /// Adds what another worker counted in the same window.
     pub(super) fn add(&mut self, other: Self) {
-        self.counts = self.counts + other.counts;
-        self.sent = self.sent + other.sent;
-        self.received = self.received + other.received;
+        self.counts.add(other.counts);
+        self.sent.add(other.sent);
+        self.received.add(other.received);
         self.times.add(&other.times);
         self.routed.extend(other.routed);
         for (pick, count) in other.picks {
@@ -241,28 +248,16 @@ impl ExchangeTimes {
     }
 }
 
-impl std::ops::Add for MessageTraffic {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
-    }
-}
-
-impl std::ops::Add for RequestCounts {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self {
-            due: self.due + other.due,
-            completed: self.completed + other.completed,
-            failed: self.failed + other.failed,
-            not_sent: self.not_sent + other.not_sent,
-            unobserved: self.unobserved + other.unobserved,
-            sent_late: self.sent_late + other.sent_late,
-            finished_in_window: self.finished_in_window + other.finished_in_window,
-            warm_up_errors: self.warm_up_errors + other.warm_up_errors,
-        }
+impl RequestCounts {
+    fn add(&mut self, other: Self) {
+        self.due += other.due;
+        self.completed += other.completed;
+        self.failed += other.failed;
+        self.not_sent += other.not_sent;
+        self.unobserved += other.unobserved;
+        self.sent_late += other.sent_late;
+        self.finished_in_window += other.finished_in_window;
+        self.warm_up_errors += other.warm_up_errors;
     }
 }
 

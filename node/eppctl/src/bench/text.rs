@@ -10,24 +10,18 @@ use super::{
 /// The system prompt of all requests.
 const SYSTEM: &str = "You are a helpful assistant.";
 
-/// The body of a request before and after its prompt, which has so many bytes.
+/// The body of a request before and after its prompt, which has `prompt_bytes`.
 pub(super) fn request(
     api: BenchApi,
     model: &str,
-    (prompt_bytes, output_tokens): (usize, usize),
+    prompt_bytes: usize,
+    output_tokens: usize,
 ) -> (Vec<u8>, Vec<u8>) {
-    if api == BenchApi::Grpc {
-        return grpc::request(prompt_bytes);
-    }
-    let (before, after) = json_request(api, model, output_tokens);
-    (before.into_bytes(), after.into_bytes())
-}
-
-fn json_request(api: BenchApi, model: &str, output_tokens: usize) -> (String, String) {
     let (model, tokens) = (serde_json::Value::from(model), output_tokens.max(1));
     let usage = "\"stream_options\":{\"include_usage\":true}";
     let limits = format!("\"max_tokens\":{tokens},\"temperature\":0.7,\"stream\":true}}");
-    match api {
+    let (before, after) = match api {
+        BenchApi::Grpc => return grpc::request(prompt_bytes),
         BenchApi::Chat => (
             format!(
                 "{{\"model\":{model},\"messages\":[{{\"role\":\"system\",\"content\":\"{SYSTEM}\"}},\
@@ -49,13 +43,14 @@ fn json_request(api: BenchApi, model: &str, output_tokens: usize) -> (String, St
             format!("{{\"model\":{model},\"instructions\":\"{SYSTEM}\",\"input\":\""),
             format!("\",\"max_output_tokens\":{tokens},\"temperature\":0.7,\"stream\":true}}"),
         ),
-        BenchApi::Generate | BenchApi::Grpc => (
+        BenchApi::Generate => (
             "{\"text\":\"".to_owned(),
             format!(
                 "\",\"sampling_params\":{{\"max_new_tokens\":{tokens},\"temperature\":0.7}},\"stream\":true}}"
             ),
         ),
-    }
+    };
+    (before.into_bytes(), after.into_bytes())
 }
 
 /// Appends words, with occasional line breaks, until `body` is `end` bytes long. They are valid within a JSON string.
@@ -111,7 +106,8 @@ pub(super) fn token(api: BenchApi, nth: usize, model: &str) -> Vec<u8> {
 /// The last event of an answer: its usage and the end.
 pub(super) fn usage(
     api: BenchApi,
-    (input_tokens, output_tokens): (usize, usize),
+    input_tokens: usize,
+    output_tokens: usize,
     model: &str,
 ) -> Vec<u8> {
     let tokens = format!("\"input_tokens\":{input_tokens},\"output_tokens\":{output_tokens}");
@@ -128,7 +124,7 @@ pub(super) fn usage(
             "response.completed",
             &format!("\"response\":{{\"status\":\"completed\",\"usage\":{{{tokens}}}}}"),
         ),
-        BenchApi::Grpc => return grpc::usage((input_tokens, output_tokens)),
+        BenchApi::Grpc => return grpc::usage(input_tokens, output_tokens),
         BenchApi::Generate => format!(
             "data: {{\"text\":\"\",\"meta_info\":{{\"prompt_tokens\":{input_tokens},\"completion_tokens\":{output_tokens},\
              \"cached_tokens\":0,\"finish_reason\":{{\"type\":\"length\"}}}}}}\n\ndata: [DONE]\n\n"

@@ -3,7 +3,6 @@
 //! Workers share no mutable state. Their counts are added up when all have ended.
 
 use std::{
-    cell::Cell,
     io,
     rc::Rc,
     sync::Arc,
@@ -19,9 +18,8 @@ use tokio::{
 };
 
 use super::{
-    arrivals::ArrivalSchedule,
-    context::ExchangeContext,
-    exchange::BenchExchange,
+    arrivals,
+    exchange::{BenchExchange, ExchangeContext},
     link::{BenchConnection, BenchTarget, ConnectError},
     precise_timer::PreciseTimer,
     settings::{LoadPattern, Settings},
@@ -68,7 +66,6 @@ pub(super) struct WorkerArguments {
 #[derive(Debug)]
 struct LoadWorker {
     context: ExchangeContext,
-    in_flight: Cell<usize>,
     nth: usize,
 }
 
@@ -86,7 +83,7 @@ pub(super) fn work(arguments: WorkerArguments) -> Option<BenchTally> {
 }
 
 async fn connect_and_work(arguments: WorkerArguments) -> Option<BenchTally> {
-    let connected = match connect(arguments.target).await {
+    let (link, timer) = match connect(arguments.target).await {
         Ok(connected) => connected,
         Err(error) => {
             let _ = arguments.connected.send(Err(error));
@@ -98,8 +95,7 @@ async fn connect_and_work(arguments: WorkerArguments) -> Option<BenchTally> {
     let start = arguments.start.await.ok()?;
     let tally = BenchTally::new(start.window);
     let worker = Rc::new(LoadWorker {
-        context: ExchangeContext::new(connected, arguments.settings, arguments.workload, tally),
-        in_flight: Cell::new(0),
+        context: ExchangeContext::new(link, timer, arguments.settings, arguments.workload, tally),
         nth: arguments.nth,
     });
     tokio::select! {
@@ -121,9 +117,9 @@ impl LoadWorker {
         let mut running = JoinSet::new();
         match &settings.load {
             &LoadPattern::Open { per_second, arrivals } => {
-                let part = (self.nth, settings.connections);
-                let seed = settings.seed;
-                let schedule = ArrivalSchedule::new((arrivals, per_second), part, seed, start.at);
+                let (parts, seed) = (settings.connections, settings.seed);
+                let schedule =
+                    arrivals::schedule(arrivals, per_second, self.nth, parts, seed, start.at);
                 self.keep_rate(schedule, start.window.end, &mut running).await;
             }
             LoadPattern::Recorded { traffic, speed } => {
@@ -145,10 +141,8 @@ impl LoadWorker {
         // Each exchange has its own timeout; this one is a safeguard.
         let left = self.context.exchange_timeout()
             + start.window.end.saturating_duration_since(clock::now());
-        let _ = timeout(left + Duration::from_secs(1), async {
-            while running.join_next().await.is_some() {}
-        })
-        .await;
+        let ended = async { while running.join_next().await.is_some() {} };
+        let _ = timeout(left + Duration::from_secs(1), ended).await;
     }
 
     /// Sends requests when they are due, however slowly they are answered.
@@ -163,17 +157,15 @@ impl LoadWorker {
         for (due, nth) in schedule.take_while(|(due, _)| *due < end) {
             self.context.sleep_until(due).await;
             while running.try_join_next().is_some() {}
-            if in_flight_max <= self.in_flight.get() {
+            if in_flight_max <= running.len() {
                 self.context.tally.borrow_mut().leaves_out(due);
                 // Open exchanges need this thread to make progress.
                 tokio::task::yield_now().await;
                 continue;
             }
             let worker = Rc::clone(self);
-            self.in_flight.update(|count| count + 1);
             running.spawn_local(async move {
                 worker.exchange(due, nth).await;
-                worker.in_flight.update(|count| count - 1);
             });
         }
     }

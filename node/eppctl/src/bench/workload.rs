@@ -159,7 +159,7 @@ impl GeneratedBodies {
             return Self { headers, conversations, answer, output_tokens: 0 };
         }
         let output_tokens = answer.output_tokens;
-        let usage = last_pieces(request, (request.input_tokens.unwrap_or(0), output_tokens));
+        let usage = last_pieces(request, request.input_tokens.unwrap_or(0), output_tokens);
         let answer = [token_pieces(request, output_tokens), usage].concat();
         Self { headers, conversations, answer, output_tokens }
     }
@@ -191,33 +191,40 @@ impl RecordedBodies {
         let (request, recorded) = (&self.request, self.traffic.request(nth));
         let output_tokens = recorded.output_tokens;
         let prompt = self.traffic.prompt(recorded).into_bytes();
-        let lengths = (prompt.len(), output_tokens);
-        let (before, after) = text::request(request.api, &request.model, lengths);
+        let (before, after) =
+            text::request(request.api, &request.model, prompt.len(), output_tokens);
         let body = [before, prompt, after].concat();
         let tokens = self.tokens.get(..output_tokens).unwrap_or(&self.tokens);
-        let end = last_pieces(request, (recorded.input_tokens, output_tokens));
-        let chunks = body.chunks(request.chunk_bytes);
+        let end = last_pieces(request, recorded.input_tokens, output_tokens);
         RequestMessages {
             headers: Template::request_headers(request, Some(body.len())).filled(id),
-            body: BodyPiece::all(Part::RequestBody, chunks, request.client).into(),
+            body: request_pieces(request, &body).into(),
             answer: [tokens, &end].concat().into(),
             output_tokens,
         }
     }
 }
 
+fn request_pieces(request: &RequestShape, body: &[u8]) -> Vec<BodyPiece> {
+    BodyPiece::all(Part::RequestBody, body.chunks(request.chunk_bytes), request.client)
+}
+
 /// The tokens of an answer.
 fn token_pieces(request: &RequestShape, output_tokens: usize) -> Vec<BodyPiece> {
     let events = (0..output_tokens).map(|nth| text::token(request.api, nth, &request.model));
     let mut pieces = response_pieces(&events.collect::<Vec<_>>());
-    // The end is another's.
+    // The end follows the usage.
     pieces.pop();
     pieces
 }
 
 /// What follows the tokens of an answer.
-fn last_pieces(request: &RequestShape, tokens: (usize, usize)) -> Vec<BodyPiece> {
-    response_pieces(&[text::usage(request.api, tokens, &request.model)])
+fn last_pieces(
+    request: &RequestShape,
+    input_tokens: usize,
+    output_tokens: usize,
+) -> Vec<BodyPiece> {
+    response_pieces(&[text::usage(request.api, input_tokens, output_tokens, &request.model)])
 }
 
 /// A response's body with its end. Model servers speak HTTP/1.1.
@@ -229,15 +236,11 @@ fn response_pieces(events: &[Vec<u8>]) -> Vec<BodyPiece> {
 impl WorkloadConversation {
     fn new(request: &RequestShape, answer: AnswerShape, rng: &mut Rng) -> Self {
         if let Some(body) = &request.body {
-            let chunks = body.chunks(request.chunk_bytes);
-            return Self {
-                pieces: BodyPiece::all(Part::RequestBody, chunks, request.client),
-                number: None,
-            };
+            return Self { pieces: request_pieces(request, body), number: None };
         }
         let length = request.input_tokens.unwrap_or(0) * BYTES_PER_TOKEN;
-        let lengths = (length, answer.output_tokens);
-        let (before, after) = text::request(request.api, &request.model, lengths);
+        let (before, after) =
+            text::request(request.api, &request.model, length, answer.output_tokens);
         let number = number_at(before.len(), length, request);
         let mut body = before;
         let prompt_end = body.len() + length;
@@ -247,8 +250,7 @@ impl WorkloadConversation {
         }
         text::push_words(&mut body, prompt_end, rng);
         body.extend_from_slice(&after);
-        let chunks = body.chunks(request.chunk_bytes);
-        let pieces = BodyPiece::all(Part::RequestBody, chunks, request.client);
+        let pieces = request_pieces(request, &body);
         let number = number.map(|at| (at / request.chunk_bytes, at % request.chunk_bytes));
         Self { pieces, number }
     }

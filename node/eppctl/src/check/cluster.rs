@@ -78,28 +78,25 @@ pub(super) async fn read(client: &Client, namespace: &str) -> ClusterObjects {
     let resource =
         |group, version, kind| ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
     let gateway_api = "gateway.networking.k8s.io";
-    let (pool, older_pool) = (Kind::PoolV1.api_resource(), Kind::PoolV1Alpha2.api_resource());
-    let (pod, service) = (Kind::Pod.api_resource(), resource("", "v1", "Service"));
-    let route = resource(gateway_api, "v1", "HTTPRoute");
-    let gateway = resource(gateway_api, "v1", "Gateway");
-    let destination_rule = resource("networking.istio.io", "v1", "DestinationRule");
     let gke = "networking.gke.io";
-    let backend_policy = resource(gke, "v1", "GCPBackendPolicy");
-    let health_policy = resource(gke, "v1", "HealthCheckPolicy");
-    let here = |resource| list(client, Some(namespace), resource);
-    let (pools, older_pools, pods, services) =
-        tokio::join!(here(&pool), here(&older_pool), here(&pod), here(&service));
+    let here = async |resource| list(client, Some(namespace), &resource).await;
+    let everywhere = async |resource| list_everywhere(client, namespace, &resource).await;
+    let (pools, older_pools, pods, services) = tokio::join!(
+        here(Kind::PoolV1.api_resource()),
+        here(Kind::PoolV1Alpha2.api_resource()),
+        here(Kind::Pod.api_resource()),
+        here(resource("", "v1", "Service")),
+    );
     let (destination_rules, backend_policies, health_policies, routes, gateways) = tokio::join!(
-        list_everywhere(client, namespace, &destination_rule),
-        here(&backend_policy),
-        here(&health_policy),
-        list_everywhere(client, namespace, &route),
-        list_everywhere(client, namespace, &gateway),
+        everywhere(resource("networking.istio.io", "v1", "DestinationRule")),
+        here(resource(gke, "v1", "GCPBackendPolicy")),
+        here(resource(gke, "v1", "HealthCheckPolicy")),
+        everywhere(resource(gateway_api, "v1", "HTTPRoute")),
+        everywhere(resource(gateway_api, "v1", "Gateway")),
     );
     let mut policies = BTreeSet::new();
     for kind in POLICY_KINDS {
-        let listed = list(client, Some(namespace), &kind.api_resource()).await;
-        if !matches!(listed, ListedObjects::Undefined) {
+        if !matches!(here(kind.api_resource()).await, ListedObjects::Undefined) {
             policies.insert(kind);
         }
     }
@@ -118,7 +115,7 @@ pub(super) async fn read(client: &Client, namespace: &str) -> ClusterObjects {
     }
 }
 
-/// The group whose objectives the cluster defines; that of today, if it has both.
+/// The group whose objectives the cluster defines; the newer one, if it has both.
 pub(super) async fn policy_group(client: &Client) -> Option<KindGroup> {
     let kinds = [
         (Kind::ObjectiveV1Alpha2, KindGroup::LlmD),

@@ -2,8 +2,9 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
-use convoy_notation::nearest;
 use lexopt::{Arg, Parser, ValueExt as _};
+
+use crate::usage::UnknownFlag;
 
 /// The text of `--help`.
 pub const HELP: &str = "\
@@ -53,8 +54,8 @@ pub struct ClusterTarget {
 /// Why a command line was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckUsageError {
-    #[error("unknown flag {flag}{}", nearest.map_or_else(String::new, |known| format!("; did you mean {known}?")))]
-    Unknown { flag: String, nearest: Option<&'static str> },
+    #[error(transparent)]
+    Unknown(#[from] UnknownFlag),
     #[error("the file {file:?} is checked without a cluster, so it takes no flags")]
     Mixed { file: String },
     #[error("--output {value:?} is neither text nor json")]
@@ -62,9 +63,6 @@ pub enum CheckUsageError {
     #[error(transparent)]
     Cut(#[from] lexopt::Error),
 }
-
-const FLAGS: [&str; 6] =
-    ["--namespace", "--pool-name", "--kubeconfig", "--context", "--output", "--help"];
 
 /// Parses the arguments that follow `check`.
 pub fn read(
@@ -91,8 +89,8 @@ pub fn read(
                 };
             }
             Arg::Value(file) => files.push(PathBuf::from(file)),
-            Arg::Long(name) => return Err(unknown(format!("--{name}"))),
-            Arg::Short(letter) => return Err(unknown(format!("-{letter}"))),
+            Arg::Long(name) => return Err(UnknownFlag::new(format!("--{name}"), HELP).into()),
+            Arg::Short(letter) => return Err(UnknownFlag::new(format!("-{letter}"), HELP).into()),
         }
     }
     match files.first() {
@@ -102,10 +100,6 @@ pub fn read(
         }
         Some(file) => Err(CheckUsageError::Mixed { file: file.display().to_string() }),
     }
-}
-
-fn unknown(flag: String) -> CheckUsageError {
-    CheckUsageError::Unknown { nearest: nearest(&flag, FLAGS), flag }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::{
 const ENGINE_LABELS: [&str; 2] =
     ["llm-d.ai/engine-type", "inference.networking.k8s.io/engine-type"];
 
-/// An engine, and what has it show its load.
+/// An engine, and the setting that makes it show its load.
 struct SilentEngine {
     name: &'static str,
     /// In the label.

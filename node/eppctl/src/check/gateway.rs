@@ -21,9 +21,9 @@ pub(super) fn check_routes(
     for route in routes {
         let RouteSpec { parent_refs, rules } = spec(route);
         let namespace = route.metadata.namespace.clone().unwrap_or_default();
-        let pool = (cluster.namespace.as_str(), pool.name());
         let all = || rules.iter().flat_map(|rule| &rule.backend_refs);
-        let backends = || all().filter(|backend| backend.is_pool(&namespace, pool));
+        let backends =
+            || all().filter(|backend| backend.is_pool(&namespace, &cluster.namespace, pool.name()));
         let is_of =
             |backend: &ObjectRef, group: KindGroup| backend.group.as_deref() == Some(group.name());
         let name = format!("HTTPRoute {namespace}/{}", route.name());
@@ -89,10 +89,8 @@ fn check_gateway(
             findings.warning(what, "ask for the right to list Gateways in all namespaces");
             return None;
         }
-        findings.error(
-            format!("there is no {shown}, which the route names"),
-            "create it, or correct parentRefs",
-        );
+        let remedy = "create it, or correct parentRefs";
+        findings.error(format!("there is no {shown}, which the route names"), remedy);
         return None;
     };
     let ConditionedStatus { conditions, .. } = status(gateway);

@@ -11,7 +11,7 @@ use super::{
     picker::{FoundPicker, PickerPod},
 };
 
-/// Names of ports that Istio takes for HTTP/2, up to their first dash.
+/// Names of ports that Istio treats as HTTP/2, up to their first dash.
 const HTTP2_NAMES: [&str; 3] = ["grpc", "http2", "grpc-web"];
 const HTTP2_PROTOCOLS: [&str; 4] = ["kubernetes.io/h2c", "http2", "grpc", "grpc-web"];
 
@@ -22,13 +22,14 @@ pub(super) fn check_rules(
     findings: &mut ClusterFindings,
 ) {
     let is_pool = |backend: &&ObjectRef| backend.kind.as_deref() == Some("InferencePool");
-    let pool = (cluster.namespace.as_str(), pool.name());
     for route in cluster.routes.all() {
         let namespace = route.metadata.namespace.as_deref().unwrap_or_default();
         let RouteSpec { rules, .. } = spec(route);
         let pools = |rule: &RouteRule| rule.backend_refs.iter().filter(is_pool).count();
         let names_pool = |rule: &&RouteRule| {
-            rule.backend_refs.iter().any(|backend| backend.is_pool(namespace, pool))
+            rule.backend_refs
+                .iter()
+                .any(|backend| backend.is_pool(namespace, &cluster.namespace, pool.name()))
         };
         let rules: Vec<&RouteRule> = rules.iter().filter(names_pool).collect();
         let name = format!("HTTPRoute {namespace}/{}", route.name());
@@ -69,7 +70,7 @@ pub(super) fn check(
     let rules = cluster.destination_rules.listed();
     let tls = rules.and_then(|rules| {
         let rules = in_order(rules, &gateways, &cluster.namespace);
-        client_tls(&rules, (service, &cluster.namespace), port.port)
+        client_tls(&rules, service, &cluster.namespace, port.port)
     });
     // A rule that may not be listed may have them.
     if tls.is_none() && (rules.is_none() || cluster.destination_rules.is_partial()) {
@@ -98,7 +99,8 @@ fn in_order<'a>(rules: &'a [ApiObject], gateways: &[&str], service: &str) -> Vec
 /// The settings of the first `DestinationRule` for a Service.
 fn client_tls(
     rules: &[&ApiObject],
-    (service, namespace): (&str, &str),
+    service: &str,
+    namespace: &str,
     port: u16,
 ) -> Option<ClientTls> {
     let whole = format!("{service}.{namespace}.svc.cluster.local");

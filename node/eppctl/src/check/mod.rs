@@ -48,7 +48,7 @@ use convoy_kubernetes::objects::KindGroup;
 use kube::Client;
 use tokio::time::timeout;
 
-/// For a cluster that is only asked for what can do without.
+/// For the question which group a cluster defines; a migration can do without the answer.
 const POLICY_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks the cluster of `target`.

@@ -92,7 +92,7 @@ pub(super) struct ObjectRef {
 
 impl ObjectRef {
     /// Whether a route in `route_namespace` names the `InferencePool` of this namespace and name.
-    pub(super) fn is_pool(&self, route_namespace: &str, (namespace, name): (&str, &str)) -> bool {
+    pub(super) fn is_pool(&self, route_namespace: &str, namespace: &str, name: &str) -> bool {
         self.kind.as_deref() == Some("InferencePool")
             && self.name == name
             && self.namespace.as_deref().unwrap_or(route_namespace) == namespace

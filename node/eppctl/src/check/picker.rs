@@ -64,17 +64,13 @@ pub(super) fn check(
 ) -> Option<FoundPicker> {
     let Some(PickerRef { kind, name, port }) = spec::<PoolPickerSpec>(pool).endpoint_picker_ref
     else {
-        findings.error(
-            "the pool names no picker",
-            "set spec.endpointPickerRef to the picker's Service",
-        );
+        let remedy = "set spec.endpointPickerRef to the picker's Service";
+        findings.error("the pool names no picker", remedy);
         return None;
     };
     let ListedObjects::Listed(services) = &cluster.services else {
-        findings.warning(
-            "Services cannot be listed",
-            "the picker is not checked; ask for the right to list them",
-        );
+        let remedy = "the picker is not checked; ask for the right to list them";
+        findings.warning("Services cannot be listed", remedy);
         return None;
     };
     if let Some(kind) = kind.filter(|kind| kind != "Service") {
@@ -86,18 +82,14 @@ pub(super) fn check(
             "create it in namespace {}, or correct spec.endpointPickerRef.name",
             cluster.namespace
         );
-        findings.error(
-            format!("there is no Service {name}, which the pool names as its picker"),
-            remedy,
-        );
+        let what = format!("there is no Service {name}, which the pool names as its picker");
+        findings.error(what, remedy);
         return None;
     };
     let ServiceSpec { service_type, selector, ports } = spec(service);
     if service_type.as_deref() == Some("ExternalName") {
-        findings.error(
-            format!("Service {name} is an ExternalName"),
-            "gateways take none; give it a selector",
-        );
+        let remedy = "gateways take none; give it a selector";
+        findings.error(format!("Service {name} is an ExternalName"), remedy);
         return None;
     }
     let number = port.map_or(USUAL_PORT, |port| port.number);
@@ -140,9 +132,8 @@ fn check_pool_name(pool: &str, pods: &[PickerPod], findings: &mut ClusterFinding
         .filter(|(_, name)| *name != pool);
     if let Some((pod, name)) = other {
         let what = format!("{} picks for the pool {name}", pod.name);
-        findings.error(
-            what,
-            format!("set its --pool-name to {pool}, or name its Service in the other pool"),
-        );
+        let remedy =
+            format!("set its --pool-name to {pool}, or name its Service in the other pool");
+        findings.error(what, remedy);
     }
 }

@@ -6,7 +6,10 @@ use convoy_kubernetes::objects::Kind;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
-use kube::{Api, Client, api::PostParams};
+use kube::{
+    Api, Client,
+    api::{ApiResource, PostParams},
+};
 
 use super::{cluster::ClusterObjects, finding::ClusterFindings, picker::PickerPod};
 
@@ -25,9 +28,9 @@ pub(super) async fn check(
 ) {
     let accounts: BTreeSet<_> = pods.iter().map(|pod| pod.service_account.as_str()).collect();
     for account in accounts {
-        let whose = (cluster.namespace.as_str(), account);
-        let required = missing(client, whose, REQUIRED).await;
-        let optional = missing(client, whose, cluster.policies.iter().copied()).await;
+        let required = missing(client, &cluster.namespace, account, REQUIRED).await;
+        let optional =
+            missing(client, &cluster.namespace, account, cluster.policies.iter().copied()).await;
         let (required, optional) = match (required, optional) {
             (Ok(required), Ok(optional)) => (required, optional),
             (Err(error), _) | (_, Err(error)) => {
@@ -38,14 +41,17 @@ pub(super) async fn check(
         if required.is_empty() {
             findings.ok(format!("service account {account} may read pods and pools"));
         } else {
-            let missing: Vec<_> =
-                required.iter().map(|(verb, plural, _)| format!("{verb} {plural}")).collect();
+            let missing: Vec<_> = required
+                .iter()
+                .map(|(verb, kind)| format!("{verb} {}", kind.api_resource().plural))
+                .collect();
             let what = format!("service account {account} may not {}", missing.join(", "));
             let remedy = "bind it to a Role that allows get, list and watch of pods and of \
                           inferencepools.inference.networking.k8s.io";
             findings.error(what, remedy);
         }
-        let optional: BTreeSet<_> = optional.into_iter().map(|(_, _, resource)| resource).collect();
+        let optional: BTreeSet<_> =
+            optional.into_iter().map(|(_, kind)| kind.resource_name()).collect();
         for resource in optional {
             let what = format!(
                 "service account {account} may not read {resource}, so these objects have no effect"
@@ -56,18 +62,19 @@ pub(super) async fn check(
     }
 }
 
-/// The rights to `kinds` that an account lacks: verb, plural, and the resource's whole name.
+/// The rights to `kinds` that an account lacks.
 async fn missing(
     client: &Client,
-    account: (&str, &str),
+    namespace: &str,
+    account: &str,
     kinds: impl IntoIterator<Item = Kind>,
-) -> kube::Result<Vec<(&'static str, String, String)>> {
+) -> kube::Result<Vec<(&'static str, Kind)>> {
     let mut missing = Vec::new();
     for kind in kinds {
         let resource = kind.api_resource();
         for verb in VERBS {
-            if !may(client, account, verb, (&resource.group, &resource.plural)).await? {
-                missing.push((verb, resource.plural.clone(), kind.resource_name()));
+            if !may(client, namespace, account, verb, &resource).await? {
+                missing.push((verb, kind));
             }
         }
     }
@@ -76,9 +83,10 @@ async fn missing(
 
 async fn may(
     client: &Client,
-    (namespace, account): (&str, &str),
+    namespace: &str,
+    account: &str,
     verb: &str,
-    (group, resource): (&str, &str),
+    resource: &ApiResource,
 ) -> kube::Result<bool> {
     let groups = [
         "system:serviceaccounts".to_owned(),
@@ -88,8 +96,8 @@ async fn may(
     let attributes = ResourceAttributes {
         namespace: Some(namespace.to_owned()),
         verb: Some(verb.to_owned()),
-        group: Some(group.to_owned()),
-        resource: Some(resource.to_owned()),
+        group: Some(resource.group.clone()),
+        resource: Some(resource.plural.clone()),
         ..ResourceAttributes::default()
     };
     let spec = SubjectAccessReviewSpec {

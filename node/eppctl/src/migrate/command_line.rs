@@ -3,10 +3,10 @@
 use std::{ffi::OsString, path::PathBuf};
 
 use convoy_kubernetes::objects::KindGroup;
-use convoy_notation::nearest;
 use lexopt::{Arg, Parser, ValueExt as _};
 
 use super::files::ManifestSource;
+use crate::usage::UnknownFlag;
 
 /// The text of `--help`.
 pub const HELP: &str = "\
@@ -50,8 +50,8 @@ pub enum MigrateInvocation {
 /// Why a command line was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateUsageError {
-    #[error("unknown flag {flag}{}", nearest.map_or_else(String::new, |known| format!("; did you mean {known}?")))]
-    Unknown { flag: String, nearest: Option<&'static str> },
+    #[error(transparent)]
+    Unknown(#[from] UnknownFlag),
     #[error("no manifests; name files or folders, or - for standard input")]
     NoSource,
     #[error("--policy-group {value:?} is neither inference.networking.x-k8s.io nor llm-d.ai")]
@@ -59,8 +59,6 @@ pub enum MigrateUsageError {
     #[error(transparent)]
     Cut(#[from] lexopt::Error),
 }
-
-const FLAGS: [&str; 4] = ["--image", "--policy-group", "--output", "--help"];
 
 /// Parses the arguments that follow `migrate`.
 pub fn read(
@@ -82,18 +80,14 @@ pub fn read(
             }
             Arg::Value(name) if name == "-" => sources.push(ManifestSource::StandardInput),
             Arg::Value(path) => sources.push(ManifestSource::Path(path.into())),
-            Arg::Long(name) => return Err(unknown(format!("--{name}"))),
-            Arg::Short(letter) => return Err(unknown(format!("-{letter}"))),
+            Arg::Long(name) => return Err(UnknownFlag::new(format!("--{name}"), HELP).into()),
+            Arg::Short(letter) => return Err(UnknownFlag::new(format!("-{letter}"), HELP).into()),
         }
     }
     if sources.is_empty() {
         return Err(MigrateUsageError::NoSource);
     }
     Ok(MigrateInvocation::Run { sources, output, image, policies })
-}
-
-fn unknown(flag: String) -> MigrateUsageError {
-    MigrateUsageError::Unknown { nearest: nearest(&flag, FLAGS), flag }
 }
 
 #[cfg(test)]

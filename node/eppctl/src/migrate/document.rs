@@ -4,10 +4,7 @@ use convoy_kubernetes::objects::KindGroup;
 use convoy_notation::yaml::{YamlNode, YamlValue};
 
 use super::{
-    edits::Edits,
-    leftovers, model,
-    notes::{ManifestObject, MigrationNotes},
-    picker, pool, rights, stream, validity,
+    edits::Edits, leftovers, model, notes::MigrationNotes, picker, pool, rights, stream, validity,
 };
 
 /// What the objects written depend on.
@@ -19,10 +16,9 @@ pub struct ManifestSettings {
     pub policies: KindGroup,
 }
 
-/// Converts `text`, the document of `object`. One without anything to convert is returned as it is.
+/// Converts the document `text`. One without anything to convert is returned as it is.
 pub(super) fn convert(
     text: &str,
-    object: &ManifestObject,
     settings: &ManifestSettings,
     notes: &mut MigrationNotes,
 ) -> String {
@@ -30,21 +26,14 @@ pub(super) fn convert(
         Ok(Some(root)) => root,
         Ok(None) => return text.to_owned(),
         Err(error) => {
-            let line = object.line + error.marker().line().saturating_sub(1);
-            let object = ManifestObject { line, ..object.clone() };
+            notes.object.line += error.marker().line().saturating_sub(1);
             let remedy = "correct it, or if it is a template, migrate what it renders: helm template ... | eppctl migrate -";
-            notes.refused(&object, format!("not YAML: {}", error.info()), remedy);
+            notes.refused(format!("not YAML: {}", error.info()), remedy);
             return text.to_owned();
         }
     };
-    let mut conversion = Conversion {
-        text,
-        edits: Edits::new(text),
-        more: Vec::new(),
-        object: object.clone(),
-        settings,
-        notes,
-    };
+    let mut conversion =
+        Conversion { text, edits: Edits::new(text), more: Vec::new(), settings, notes };
     conversion.visit(&root, Surroundings::Document);
     let Conversion { edits, more, .. } = conversion;
     let mut result = edits.apply(0..text.len());
@@ -52,9 +41,9 @@ pub(super) fn convert(
         stream::add(&mut result, &document);
         result.push('\n');
     }
-    leftovers::find(&result, object, notes);
+    leftovers::find(&result, notes);
     if result != text {
-        validity::check(&result, object, notes);
+        validity::check(&result, notes);
     }
     result
 }
@@ -75,8 +64,6 @@ struct Conversion<'a, 'b> {
     edits: Edits<'a>,
     /// Documents to be added.
     more: Vec<String>,
-    /// The object that is being visited.
-    object: ManifestObject,
     settings: &'b ManifestSettings,
     notes: &'b mut MigrationNotes,
 }
@@ -97,9 +84,9 @@ impl Conversion<'_, '_> {
             YamlValue::Text { .. } | YamlValue::Alias => return,
         };
         let is_object = node.get("apiVersion").is_some() && node.get("kind").is_some();
-        let outer = self.object.clone();
+        let outer = self.notes.object.name.clone();
         if is_object && node.get("metadata").is_some() {
-            self.object.name = name(node);
+            self.notes.object.name = name(node);
         }
         if node.text_of("kind") == Some("CustomResourceDefinition") {
             self.definition(node);
@@ -109,7 +96,7 @@ impl Conversion<'_, '_> {
                 self.visit(&entry.value, Surroundings::Key(entry.key.text().unwrap_or_default()));
             }
         }
-        self.object = outer;
+        self.notes.object.name = outer;
     }
 
     /// Converts an object of v1alpha2; false if it is none.
@@ -125,12 +112,12 @@ impl Conversion<'_, '_> {
         }
         if self.text.get(node.place.clone()).is_some_and(|text| text.contains("{{")) {
             let remedy = "migrate what it renders: helm template ... | eppctl migrate -";
-            self.notes.refused(&self.object, "it is a template", remedy);
+            self.notes.refused("it is a template", remedy);
         } else if node.is_shared() {
             let remedy = "write out what its anchors and aliases stand for";
-            self.notes.refused(&self.object, "it shares parts with others", remedy);
+            self.notes.refused("it shares parts with others", remedy);
         } else if kind == "InferencePool" {
-            pool::convert(&mut self.edits, node, &self.object, self.notes);
+            pool::convert(&mut self.edits, node, self.notes);
         } else {
             self.convert_model(node, around);
         }
@@ -139,8 +126,7 @@ impl Conversion<'_, '_> {
 
     fn convert_model(&mut self, node: &YamlNode, around: Surroundings<'_>) {
         let group = self.settings.policies;
-        let Some(converted) = model::convert(self.text, node, group, &self.object, self.notes)
-        else {
+        let Some(converted) = model::convert(self.text, node, group, self.notes) else {
             return;
         };
         let model::ConvertedModel { objective, rewrite } = converted;
@@ -163,7 +149,7 @@ impl Conversion<'_, '_> {
             }
             Surroundings::Key(_) => {
                 let what = "its target models need an InferenceModelRewrite, for which there is no room here";
-                self.notes.decide(&self.object, what, "migrate it in a document of its own");
+                self.notes.decide(what, "migrate it in a document of its own");
             }
         }
     }
@@ -190,18 +176,12 @@ impl Conversion<'_, '_> {
         }
         if group.is_some() || version.is_some() {
             let pool = node.text_of("name").unwrap_or("InferencePool");
-            self.notes.changed(&self.object, format!("refers to {pool} of {newer}"));
+            self.notes.changed(format!("refers to {pool} of {newer}"));
         }
         if rights::convert(&mut self.edits, node, self.settings.policies) {
-            self.notes.changed(&self.object, "may also read the objects of v1");
+            self.notes.changed("may also read the objects of v1");
         }
-        picker::convert(
-            &mut self.edits,
-            node,
-            self.settings.image.as_deref(),
-            &self.object,
-            self.notes,
-        );
+        picker::convert(&mut self.edits, node, self.settings.image.as_deref(), self.notes);
     }
 
     fn definition(&mut self, node: &YamlNode) {
@@ -212,7 +192,7 @@ impl Conversion<'_, '_> {
         {
             let remedy =
                 "install those of v1 beside it, and delete it when no object of it is left";
-            self.notes.decide(&self.object, "it defines objects of v1alpha2", remedy);
+            self.notes.decide("it defines objects of v1alpha2", remedy);
         }
     }
 }

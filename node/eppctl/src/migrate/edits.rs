@@ -80,7 +80,8 @@ impl<'a> Edits<'a> {
         &mut self,
         mapping: &YamlNode,
         entry: &YamlEntry,
-        (key, value): (&str, &str),
+        key: &str,
+        value: &str,
     ) {
         let key = notation(mapping, key);
         let end = entry.value.place.end;
@@ -97,7 +98,8 @@ impl<'a> Edits<'a> {
         &mut self,
         mapping: &YamlNode,
         entry: &YamlEntry,
-        (key, value): (&str, &str),
+        key: &str,
+        value: &str,
     ) {
         let at = entry.key.place.start;
         let key = notation(mapping, key);
@@ -112,7 +114,8 @@ impl<'a> Edits<'a> {
         &mut self,
         mapping: &YamlNode,
         entry: &YamlEntry,
-        (outer, inner): (&str, &str),
+        outer: &str,
+        inner: &str,
         listed: bool,
     ) {
         let (outer, inner) = (notation(mapping, outer), notation(mapping, inner));
@@ -148,7 +151,7 @@ impl<'a> Edits<'a> {
         }
     }
 
-    /// Removes the entries of `mapping` that `is_unwanted` names; all that a line says besides, if it is theirs alone.
+    /// Removes the entries of `mapping` that `is_unwanted` names. One that has its lines to itself takes their comments along.
     pub(super) fn remove(&mut self, mapping: &YamlNode, is_unwanted: impl Fn(&YamlEntry) -> bool) {
         let entries = mapping.entries();
         let mut kept_before: Option<&YamlEntry> = None;

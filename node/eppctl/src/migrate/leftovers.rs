@@ -4,29 +4,25 @@ use convoy_kubernetes::objects::KindGroup;
 use convoy_notation::document::KeyPath;
 use convoy_notation::yaml::{YamlNode, YamlValue};
 
-use super::{
-    notes::{ManifestObject, MigrationNotes},
-    server_fields::LAST_APPLIED,
-    stream,
-};
+use super::{notes::MigrationNotes, server_fields::LAST_APPLIED, stream};
 
 /// Kinds that are still of the older group, and the configuration of a picker, which Convoy reads.
 const CURRENT: [&str; 4] =
     ["InferenceObjective", "InferenceModelRewrite", "InferencePoolImport", "EndpointPickerConfig"];
 
 /// Notes each place in the converted `text` that still names the older group.
-pub(super) fn find(text: &str, object: &ManifestObject, notes: &mut MigrationNotes) {
+pub(super) fn find(text: &str, notes: &mut MigrationNotes) {
     if !text.contains(KindGroup::NetworkingExperimental.name()) {
         return;
     }
     for (_, document) in stream::documents(text) {
         if let Ok(Some(root)) = YamlNode::parse(document) {
-            visit(&root, &KeyPath::default(), object, notes);
+            visit(&root, &KeyPath::default(), notes);
         }
     }
 }
 
-fn visit(node: &YamlNode, path: &KeyPath, object: &ManifestObject, notes: &mut MigrationNotes) {
+fn visit(node: &YamlNode, path: &KeyPath, notes: &mut MigrationNotes) {
     match &node.value {
         YamlValue::Mapping { entries, .. } => {
             let kind = node.text_of("kind").unwrap_or_default();
@@ -38,13 +34,13 @@ fn visit(node: &YamlNode, path: &KeyPath, object: &ManifestObject, notes: &mut M
                 let is_current = (key == "apiVersion" && CURRENT.contains(&kind))
                     || [LAST_APPLIED, "apiGroups"].contains(&key);
                 if !is_current {
-                    visit(&entry.value, &path.key(key), object, notes);
+                    visit(&entry.value, &path.key(key), notes);
                 }
             }
         }
         YamlValue::List { items, .. } => {
             for (index, item) in items.iter().enumerate() {
-                visit(item, &path.entry(index), object, notes);
+                visit(item, &path.entry(index), notes);
             }
         }
         YamlValue::Text { text, .. } => {
@@ -56,7 +52,6 @@ fn visit(node: &YamlNode, path: &KeyPath, object: &ManifestObject, notes: &mut M
             if 0 < mentions.filter(|line| !of_picker(line)).count() {
                 let what = format!("{path} names {group}");
                 notes.decide(
-                    object,
                     what,
                     "if it means an InferencePool, write inference.networking.k8s.io",
                 );

@@ -31,7 +31,7 @@ mod validity;
 
 mod notes;
 
-pub use notes::{ManifestObject, MigrationNotes, MigrationOutcome, NamedPool};
+pub use notes::MigrationNotes;
 
 mod stream;
 
@@ -42,6 +42,8 @@ mod tests;
 
 use std::path::PathBuf;
 
+use notes::ManifestObject;
+
 /// Converts each of `files`, and says what was done.
 pub fn migrate(
     files: Vec<ManifestFile>,
@@ -51,9 +53,8 @@ pub fn migrate(
     let converted = files.into_iter().map(|file| {
         let mut text = String::new();
         for (line, document) in stream::documents(&file.text) {
-            let object = ManifestObject { file: file.name.clone(), line, name: String::new() };
-            let document = document::convert(document, &object, settings, &mut notes);
-            text.push_str(&document);
+            notes.object = ManifestObject { file: file.name.clone(), line, name: String::new() };
+            text.push_str(&document::convert(document, settings, &mut notes));
         }
         (file.place, text)
     });

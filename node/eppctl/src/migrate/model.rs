@@ -5,7 +5,7 @@ use convoy_notation::yaml::{YamlEntry, YamlNode};
 
 use super::{
     edits::{Edits, notation},
-    notes::{ManifestObject, MigrationNotes},
+    notes::MigrationNotes,
     server_fields,
 };
 
@@ -35,19 +35,18 @@ pub(super) fn convert<'a>(
     text: &'a str,
     model: &YamlNode,
     group: KindGroup,
-    object: &ManifestObject,
     notes: &mut MigrationNotes,
 ) -> Option<ConvertedModel<'a>> {
     let spec = model.get("spec")?;
     let (Some(name), Some(pool)) = (spec.entry("modelName"), spec.entry("poolRef")) else {
-        notes.refused(object, "it lacks spec.modelName or spec.poolRef", "add it");
+        notes.refused("it lacks spec.modelName or spec.poolRef", "add it");
         return None;
     };
     let criticality = spec.entry("criticality");
     let written = criticality.and_then(|entry| entry.value.text());
     let Some(priority) = priority_of(written) else {
         let what = format!("spec.criticality is {:?}", written.unwrap_or_default());
-        notes.refused(object, what, "write Critical, Standard or Sheddable");
+        notes.refused(what, "write Critical, Standard or Sheddable");
         return None;
     };
     let mut objective = shared(text, model, "InferenceObjective", group);
@@ -56,7 +55,7 @@ pub(super) fn convert<'a>(
             objective.replace(&entry.key, "priority");
             objective.write(&entry.value, &priority);
         }
-        None => objective.insert_before(spec, pool, ("priority", &priority)),
+        None => objective.insert_before(spec, pool, "priority", &priority),
     }
     let is_unwanted = |key: &str| ["modelName", "targetModels"].contains(&key);
     objective.remove(spec, |entry| entry.key.text().is_some_and(is_unwanted));
@@ -78,13 +77,9 @@ pub(super) fn convert<'a>(
         |key| model.get("metadata").and_then(|metadata| metadata.text_of(key)).unwrap_or_default();
     let pool = pool.value.text_of("name").unwrap_or_default();
     let requested = name.value.text().unwrap_or_default();
-    notes.objective(
-        (metadata("namespace").to_owned(), pool.to_owned()),
-        requested,
-        metadata("name"),
-    );
+    notes.objective(metadata("namespace"), pool, requested, metadata("name"));
     let and = if rewrite.is_some() { " and an InferenceModelRewrite" } else { "" };
-    notes.changed(object, format!("written as an InferenceObjective of priority {priority}{and}"));
+    notes.changed(format!("written as an InferenceObjective of priority {priority}{and}"));
     Some(ConvertedModel { objective, rewrite })
 }
 
@@ -103,7 +98,7 @@ fn shared<'a>(text: &'a str, model: &YamlNode, kind: &str, group: KindGroup) -> 
     let pools = KindGroup::Networking.name();
     match (pool.get("group"), pool.entry("name")) {
         (Some(written), _) => edits.replace(written, pools),
-        (None, Some(name)) => edits.insert_before(pool, name, ("group", &notation(pool, pools))),
+        (None, Some(name)) => edits.insert_before(pool, name, "group", &notation(pool, pools)),
         (None, None) => {}
     }
     edits

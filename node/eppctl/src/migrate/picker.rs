@@ -3,10 +3,7 @@
 use convoy_kubernetes::objects::KindGroup;
 use convoy_notation::yaml::YamlNode;
 
-use super::{
-    edits::Edits,
-    notes::{ManifestObject, MigrationNotes},
-};
+use super::{edits::Edits, notes::MigrationNotes};
 
 /// The flag that every picker in a cluster has, as releases have spelt it.
 const POOL_NAME: [&str; 2] = ["pool-name", "poolName"];
@@ -17,7 +14,6 @@ pub(super) fn convert(
     edits: &mut Edits<'_>,
     container: &YamlNode,
     image: Option<&str>,
-    object: &ManifestObject,
     notes: &mut MigrationNotes,
 ) {
     let Some(written) = container.get("image") else { return };
@@ -33,27 +29,18 @@ pub(super) fn convert(
         Some(image) if image == before => {}
         Some(image) => {
             edits.replace(written, image);
-            notes.changed(object, format!("container {name} runs {image} instead of {before}"));
+            notes.changed(format!("container {name} runs {image} instead of {before}"));
         }
         None => {
             let what = format!("container {name} runs the picker {before}");
-            notes.decide(
-                object,
-                what,
-                "to run Convoy instead, add --image with the name of its image",
-            );
+            notes.decide(what, "to run Convoy instead, add --image with the name of its image");
         }
     }
-    convert_group(edits, &arguments, object, notes);
+    convert_group(edits, &arguments, notes);
 }
 
-/// Has the picker follow the v1 pool.
-fn convert_group(
-    edits: &mut Edits<'_>,
-    arguments: &[&YamlNode],
-    object: &ManifestObject,
-    notes: &mut MigrationNotes,
-) {
+/// Makes the picker follow the v1 pool.
+fn convert_group(edits: &mut Edits<'_>, arguments: &[&YamlNode], notes: &mut MigrationNotes) {
     let (older, newer) = (KindGroup::NetworkingExperimental.name(), KindGroup::Networking.name());
     let mut value_follows = false;
     for argument in arguments {
@@ -63,7 +50,7 @@ fn convert_group(
             || names_group.is_some_and(|(_, value)| value == Some(older));
         if is_older {
             edits.replace(argument, &text.replace(older, newer));
-            notes.changed(object, format!("--pool-group is {newer}"));
+            notes.changed(format!("--pool-group is {newer}"));
         }
         value_follows = names_group.is_some_and(|(_, value)| value.is_none());
     }

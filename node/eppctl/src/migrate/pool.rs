@@ -5,7 +5,7 @@ use convoy_notation::yaml::YamlNode;
 
 use super::{
     edits::{Edits, notation},
-    notes::{ManifestObject, MigrationNotes},
+    notes::MigrationNotes,
     server_fields,
 };
 
@@ -31,12 +31,7 @@ pub(super) fn is_mixed(pool: &YamlNode) -> bool {
 }
 
 /// Rewrites a pool of v1alpha2 in place.
-pub(super) fn convert(
-    edits: &mut Edits<'_>,
-    pool: &YamlNode,
-    object: &ManifestObject,
-    notes: &mut MigrationNotes,
-) {
+pub(super) fn convert(edits: &mut Edits<'_>, pool: &YamlNode, notes: &mut MigrationNotes) {
     let Some(spec) = pool.get("spec") else { return };
     if let Some(version) = pool.get("apiVersion") {
         edits.replace(version, &format!("{}/v1", KindGroup::Networking.name()));
@@ -45,26 +40,26 @@ pub(super) fn convert(
     if let Some(selector) = spec.entry("selector")
         && selector.value.get("matchLabels").is_none()
     {
-        edits.nest(spec, selector, ("selector", "matchLabels"), false);
+        edits.nest(spec, selector, "selector", "matchLabels", false);
     }
     if let Some(port) = spec.entry("targetPortNumber") {
-        edits.nest(spec, port, ("targetPorts", "number"), true);
+        edits.nest(spec, port, "targetPorts", "number", true);
     }
     if let Some(picker) = spec.entry("extensionRef") {
         edits.replace(&picker.key, "endpointPickerRef");
         convert_picker(edits, &picker.value);
     }
-    notes.changed(object, "written as v1");
+    notes.changed("written as v1");
     let is_known = |key: &str| {
         key == "appProtocol" || REPLACED.iter().any(|(older, newer)| [older, newer].contains(&&key))
     };
-    report_unknown(spec, "spec", is_known, object, notes);
+    report_unknown(spec, "spec", is_known, notes);
     for (older, newer) in REPLACED {
         match spec.get(older).or_else(|| spec.get(newer)) {
-            None => notes.decide(object, format!("it has no spec.{newer}"), "add it"),
+            None => notes.decide(format!("it has no spec.{newer}"), "add it"),
             Some(picker) if newer == "endpointPickerRef" => {
                 let path = "spec.endpointPickerRef";
-                report_unknown(picker, path, |key| PICKER_KEYS.contains(&key), object, notes);
+                report_unknown(picker, path, |key| PICKER_KEYS.contains(&key), notes);
             }
             Some(_) => {}
         }
@@ -76,23 +71,22 @@ fn report_unknown(
     mapping: &YamlNode,
     path: &str,
     is_known: impl Fn(&str) -> bool,
-    object: &ManifestObject,
     notes: &mut MigrationNotes,
 ) {
     let keys = mapping.entries().iter().filter_map(|entry| entry.key.text());
     for key in keys.filter(|key| !is_known(key)) {
         let remedy = "move what it says to a key of v1, or remove it";
-        notes.decide(object, format!("v1 has no {path}.{key}"), remedy);
+        notes.decide(format!("v1 has no {path}.{key}"), remedy);
     }
 }
 
 fn convert_picker(edits: &mut Edits<'_>, picker: &YamlNode) {
     if let Some(port) = picker.entry("portNumber") {
-        edits.nest(picker, port, ("port", "number"), false);
+        edits.nest(picker, port, "port", "number", false);
     } else if picker.text_of("kind").is_none_or(|kind| kind == "Service")
         && let Some(name) = picker.entry("name")
     {
         let port = format!("{{{}: {PICKER_PORT}}}", notation(picker, "number"));
-        edits.insert_after(picker, name, ("port", &port));
+        edits.insert_after(picker, name, "port", &port);
     }
 }

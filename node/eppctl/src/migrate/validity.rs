@@ -7,10 +7,7 @@ use serde_json::Value;
 
 use crate::check::PoolPickerSpec;
 
-use super::{
-    notes::{ManifestObject, MigrationNotes},
-    stream,
-};
+use super::{notes::MigrationNotes, stream};
 
 /// The kinds that a migration writes.
 const WRITTEN: [Kind; 5] = [
@@ -29,18 +26,18 @@ enum KnownFailureMode {
 }
 
 /// Notes what cannot be applied of the objects in the converted `text`.
-pub(super) fn check(text: &str, object: &ManifestObject, notes: &mut MigrationNotes) {
+pub(super) fn check(text: &str, notes: &mut MigrationNotes) {
     for (_, document) in stream::documents(text) {
         // What is no YAML was noted when it was read.
         if let Ok(value) = serde_saphyr::from_str(document) {
-            check_object(&value, object, notes);
+            check_object(&value, notes);
         }
     }
 }
 
-fn check_object(value: &Value, object: &ManifestObject, notes: &mut MigrationNotes) {
+fn check_object(value: &Value, notes: &mut MigrationNotes) {
     for item in value.get("items").and_then(Value::as_array).into_iter().flatten() {
-        check_object(item, object, notes);
+        check_object(item, notes);
     }
     let text = |key| value.get(key).and_then(Value::as_str).unwrap_or_default();
     let is_it = |kind: &&Kind| {
@@ -53,8 +50,8 @@ fn check_object(value: &Value, object: &ManifestObject, notes: &mut MigrationNot
         let fault = fault.to_string();
         let fault = fault.split(" at line ").next().unwrap_or_default();
         let name = value.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
-        let object = ManifestObject { name: format!("{} {name}", text("kind")), ..object.clone() };
-        notes.decide(&object, fault, "correct it; API servers refuse it");
+        notes.object.name = format!("{} {name}", text("kind"));
+        notes.decide(fault, "correct it; API servers refuse it");
     }
 }
 

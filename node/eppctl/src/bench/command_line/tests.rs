@@ -1,12 +1,6 @@
 //! Valid command lines, and the errors of invalid ones.
 
-use std::time::Duration;
-
 use super::*;
-use crate::bench::{
-    HELP,
-    settings::{Arrivals, ClientProtocol, LoadPattern, Observation},
-};
 
 fn asked(line: &str) -> Result<BenchInvocation, BenchUsageError> {
     read(line.split_whitespace().map(OsString::from))
@@ -35,6 +29,8 @@ fn a_target_and_a_rate_are_enough() {
     assert_eq!(settings.connections, 2);
     assert_eq!(settings.observation, Observation::Full);
     assert!(!settings.plaintext);
+    assert_eq!([settings.warm_up, settings.duration].map(|time| time.as_secs()), [2, 15]);
+    assert_eq!((settings.request.conversations, settings.request.chunk_bytes), (64, 16_384));
 }
 
 #[test]
@@ -63,8 +59,10 @@ fn the_warm_up_lasts_at_least_as_long_as_an_answer_plays() {
 
 #[test]
 fn every_flag_is_documented_and_taken() {
-    for flag in FLAGS {
-        assert!(HELP.contains(&format!("\n  {flag} ")) || flag == "--help", "{flag}");
+    // Only flags that the help lists are taken, so none is undocumented.
+    assert_eq!(usage::flags(HELP).count(), 32);
+    for flag in usage::flags(HELP) {
+        assert!(!matches!(asked(&format!("{flag} 1")), Err(BenchUsageError::Unknown(_))), "{flag}");
     }
     let line = "--target [::1]:9002 --plaintext --connections 3 --concurrency 9 --duration 1s --warm-up 0 \
                 --timeout 2s --in-flight-max 5 --seed 9 --profile long --input-tokens 1 --output-tokens 0 \

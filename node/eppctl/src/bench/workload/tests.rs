@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use prost::Message as _;
 
 use super::{
-    super::{pieces::PREFIX_BYTES, settings::BenchApi},
+    super::{grpc::PREFIX_BYTES, settings::BenchApi},
     *,
 };
 
@@ -80,7 +80,7 @@ fn a_body_is_a_chat_request_of_the_asked_length_in_chunks() {
 #[test]
 fn a_request_of_any_api_has_the_same_prompt() {
     let request = |api| {
-        let (before, after) = text::request(api, "m", (5, 3));
+        let (before, after) = text::request(api, "m", 5, 3);
         let text = [&before[..], b"words", &after].concat();
         serde_json::from_slice::<serde_json::Value>(&text).unwrap()
     };
@@ -98,7 +98,7 @@ fn a_request_of_any_api_has_the_same_prompt() {
         ];
         assert!(tokens.iter().any(|tokens| **tokens == 3), "{request}");
         let tokens = [0, 1].map(|nth| text::token(api, nth, "m"));
-        for event in tokens.into_iter().chain([text::usage(api, (3, 2), "m")]) {
+        for event in tokens.into_iter().chain([text::usage(api, 3, 2, "m")]) {
             let text = String::from_utf8(event).unwrap();
             let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
             for data in data.filter(|data| *data != "[DONE]") {
@@ -110,14 +110,14 @@ fn a_request_of_any_api_has_the_same_prompt() {
 
 #[test]
 fn a_picker_reads_the_messages_of_grpc() {
-    let (before, after) = text::request(BenchApi::Grpc, "m", (300, 3));
+    let (before, after) = text::request(BenchApi::Grpc, "m", 300, 3);
     let chunks = [[before, vec![b'w'; 300], after].concat().into()];
     let scanner = convoy_formats::Scanner::new(convoy_formats::Api::VllmGrpc);
     let read = scanner.finish(&chunks).unwrap();
     assert_eq!((read.unread, read.stream, read.prompts.tokens()), (None, true, 75));
     let mut answer = convoy_formats::AnswerReader::new(convoy_formats::Api::VllmGrpc);
     (0..3).for_each(|nth| answer.feed(&text::token(BenchApi::Grpc, nth, "m")));
-    answer.feed(&text::usage(BenchApi::Grpc, (75, 3), "m"));
+    answer.feed(&text::usage(BenchApi::Grpc, 75, 3, "m"));
     let usage = answer.usage().unwrap();
     assert_eq!((usage.prompt_tokens, usage.completion_tokens), (Some(75), Some(3)));
 }
