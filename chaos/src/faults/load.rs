@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use convoy_tests::{
     body::ScriptedBody,
     client::ClientError,
-    conversations::{self, AnswerUsage, AskError},
+    conversations::{self, AnswerUsage, CompletionError},
     load::{NO_RESPONSE, RunningLoad, Sent},
 };
 use tokio::time::Instant;
@@ -93,9 +93,11 @@ async fn ask(gateway: &GatewayTarget, prompt: &str) -> Result<AnswerUsage, Strin
         .map_err(|error| error.to_string())?;
     let usage = conversations::ask(*address, request).await.and_then(|answer| answer.usage());
     usage.map_err(|error| match error {
-        AskError::Client(cut @ ClientError::Cut(_)) => cut.to_string(),
-        AskError::Client(_) | AskError::Timeout(_) => NO_RESPONSE.to_owned(),
-        AskError::Status { status, .. } => format!("status {status}"),
-        AskError::Incomplete | AskError::Missing(_) => "a response without its usage".to_owned(),
+        CompletionError::Client(cut @ ClientError::Cut(_)) => cut.to_string(),
+        CompletionError::Client(_) | CompletionError::Timeout(_) => NO_RESPONSE.to_owned(),
+        CompletionError::Status { status, .. } => format!("status {status}"),
+        CompletionError::Incomplete | CompletionError::Missing(_) => {
+            "a response without its usage".to_owned()
+        }
     })
 }

@@ -20,7 +20,7 @@ pub struct CompleteAnswer {
 
 /// Why a request for text failed.
 #[derive(Debug, thiserror::Error)]
-pub enum AskError {
+pub enum CompletionError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error("no response within {0:?}")]
@@ -37,25 +37,25 @@ pub enum AskError {
 pub async fn ask(
     address: SocketAddr,
     request: http::Request<ScriptedBody>,
-) -> Result<CompleteAnswer, AskError> {
+) -> Result<CompleteAnswer, CompletionError> {
     let response = client::send(address, request).await?;
     if !response.status.is_success() {
         let (status, body) = (response.status.as_u16(), response.text().trim().to_owned());
-        return Err(AskError::Status { status, body });
+        return Err(CompletionError::Status { status, body });
     }
     let answer = read_answer(&response.body).filter(|answer| answer.is_complete);
-    let ChatAnswer { text, usage, .. } = answer.ok_or(AskError::Incomplete)?;
+    let ChatAnswer { text, usage, .. } = answer.ok_or(CompletionError::Incomplete)?;
     Ok(CompleteAnswer { text, usage, response })
 }
 
 impl CompleteAnswer {
-    pub fn usage(&self) -> Result<AnswerUsage, AskError> {
-        self.usage.ok_or(AskError::Missing("how many tokens were cached"))
+    pub fn usage(&self) -> Result<AnswerUsage, CompletionError> {
+        self.usage.ok_or(CompletionError::Missing("how many tokens were cached"))
     }
 
     /// The address that a simulated server reports.
-    pub fn served_by(&self) -> Result<&str, AskError> {
-        self.response.header(SERVED_BY.as_str()).ok_or(AskError::Missing("who served it"))
+    pub fn served_by(&self) -> Result<&str, CompletionError> {
+        self.response.header(SERVED_BY.as_str()).ok_or(CompletionError::Missing("who served it"))
     }
 }
 

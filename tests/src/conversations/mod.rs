@@ -15,7 +15,7 @@ mod rounds;
 mod text;
 mod traffic;
 
-pub use answer::{AnswerUsage, AskError, ChatAnswer, CompleteAnswer, ask, read_answer};
+pub use answer::{AnswerUsage, ChatAnswer, CompleteAnswer, CompletionError, ask, read_answer};
 pub use plans::{Agents, Bursts, Chats, ClientPlan, FollowUp, agents, bursts, chats};
 pub use play::{Played, Reply, play};
 pub use rounds::{RoundResult, Rounds};

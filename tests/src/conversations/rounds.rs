@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::answer::AskError;
+use super::answer::CompletionError;
 use super::plans::ClientPlan;
 use super::traffic::{PendingRequest, RequestStyle, Traffic};
 
@@ -38,7 +38,7 @@ impl Rounds {
     pub async fn next(
         &mut self,
         through: impl Fn(&PendingRequest) -> SocketAddr,
-    ) -> Result<RoundResult, AskError> {
+    ) -> Result<RoundResult, CompletionError> {
         let mut round = RoundResult::default();
         self.number += 1;
         // A request that follows a response is due later than it, and so in the next round.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::answer::{AskError, CompleteAnswer, ask};
+use super::answer::{CompleteAnswer, CompletionError, ask};
 use super::plans::{ClientPlan, FollowUp, count};
 use super::text::Text;
 use crate::body::ScriptedBody;
@@ -46,10 +46,14 @@ pub struct PendingRequest {
 
 impl PendingRequest {
     /// Sends it, and waits for the response at most `within`.
-    pub async fn ask(&self, to: SocketAddr, within: Duration) -> Result<CompleteAnswer, AskError> {
+    pub async fn ask(
+        &self,
+        to: SocketAddr,
+        within: Duration,
+    ) -> Result<CompleteAnswer, CompletionError> {
         let request = client::post(self.path, ScriptedBody::whole(self.body.clone()));
         let answer = tokio::time::timeout(within, ask(to, request)).await;
-        answer.unwrap_or(Err(AskError::Timeout(within)))
+        answer.unwrap_or(Err(CompletionError::Timeout(within)))
     }
 }
 

@@ -11,7 +11,7 @@ use super::environment::MODEL;
 use super::failover::RunNotice;
 use super::outcome::{AnsweredRequest, FailedRequest};
 use crate::conversations::{
-    AskError, Chats, ClientPlan, PendingRequest, Reply, RequestStyle, Traffic, chats, play,
+    Chats, ClientPlan, CompletionError, PendingRequest, Reply, RequestStyle, Traffic, chats, play,
 };
 
 /// How long one response may take.
@@ -80,12 +80,12 @@ async fn ask(
     gateway: SocketAddr,
     request: &PendingRequest,
     system: usize,
-) -> Result<(String, AnsweredRequest), AskError> {
+) -> Result<(String, AnsweredRequest), CompletionError> {
     let began = Instant::now();
     let (mut failed_before, mut waited) = (0, Duration::ZERO);
     let answer = loop {
         match request.ask(gateway, ANSWER_TIMEOUT).await {
-            Err(AskError::Client(_) | AskError::Status { status: 500.., .. })
+            Err(CompletionError::Client(_) | CompletionError::Status { status: 500.., .. })
                 if failed_before < RETRIES_MAX => {}
             last => break last?,
         }
@@ -101,7 +101,7 @@ async fn ask(
         prompt_tokens: usage.prompt,
         cached_tokens: usage.cached,
         request_id: answer.response.header(REQUEST_ID).unwrap_or_default().to_owned(),
-        first_token: waited + answer.response.first_byte.ok_or(AskError::Incomplete)?,
+        first_token: waited + answer.response.first_byte.ok_or(CompletionError::Incomplete)?,
         failed_before,
     };
     Ok((answer.text, served))

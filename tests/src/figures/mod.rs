@@ -22,7 +22,7 @@ pub use waiting::{Overload, ROOM, waiting};
 pub use watching::{ReplicaWatch, Watching, watching};
 
 use crate::cluster::{LinkState, TestCluster};
-use crate::conversations::AskError;
+use crate::conversations::CompletionError;
 use crate::deployment::{Deployment, DeploymentError, TestPool};
 use crate::envoy::Bootstrap;
 use crate::epp::{AddedFilter, write_filtering_configuration};
@@ -43,7 +43,7 @@ pub enum FigureError {
     #[error("eppctl bench failed; the end of its log:\n{log}")]
     Load { log: String },
     #[error("a request was not answered")]
-    Unanswered(#[from] AskError),
+    Unanswered(#[from] CompletionError),
     #[error(transparent)]
     Pick(#[from] PickError),
     #[error("{failed} requests failed, but Envoy logged only {logged}; the first was {first}")]
