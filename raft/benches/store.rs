@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use convoy_raft::store::{LogStore, Settings, StoreLocation};
+use convoy_raft::store::{LogStore, StoreLocation, StoreSettings};
 use convoy_raft::types::{Entry, LogId};
 use convoy_raft::{Payload, Types};
 use criterion::{Criterion, Throughput};
@@ -245,7 +245,7 @@ fn payload(bytes: usize) -> Payload {
 
 async fn open(directory: &Path) -> LogStore {
     let place = StoreLocation::Directory(directory.to_owned());
-    LogStore::open(Settings { place, clock: Instant::now }).await.expect("a log").store
+    LogStore::open(StoreSettings { place, clock: Instant::now }).await.expect("a log").store
 }
 
 /// CPU time of this process while `work` runs.

@@ -36,4 +36,8 @@ mod network;
 
 pub mod cluster;
 
+mod binary;
+mod disk;
+mod panics;
+
 pub use types::{Payload, Replica, ReplicaId, Types};

@@ -4,51 +4,54 @@
 //! change is in the side file; reads run concurrently. A second thread moves the content of the side file to sled. See
 //! `store::side` for the guarantees.
 
-mod archive;
 mod binary;
 mod changes;
 mod engine;
 mod error;
-mod figures;
 pub(crate) mod home;
-mod job;
 mod mover;
 mod reader;
 mod record;
 mod recovery;
 mod side;
 mod state;
-mod storage;
 mod tail;
 mod timeout;
 mod writer;
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::Instant;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    thread,
+    time::{Duration, Instant},
+};
 
+use openraft::{
+    EntryPayload, OptionalSend,
+    storage::{IOFlushed, LogState, RaftLogStorage},
+};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use self::archive::Archive;
-use self::figures::StoreCounters;
-use self::home::LockedDirectory;
-use self::job::{CommitCallback, StoreJob};
-use self::mover::Mover;
-use self::recovery::Recovered;
-use self::tail::Tail;
-use self::writer::{Durable, StoreWriter};
-use crate::types::{LogId, Vote};
-
-pub use self::error::{
-    Damage, OpenError, OpenRemedy, ReadError, WriteError, WriteRemedy, lacks_descriptors,
+use self::{
+    engine::Archive,
+    home::LockedDirectory,
+    mover::Mover,
+    recovery::Recovered,
+    tail::{Tail, bytes_of},
+    writer::{CommitCallback, StoreJob, StoreWriter},
 };
-pub use self::figures::StoreFigures;
-pub use self::reader::LogReader;
-pub use self::record::{ENTRY_BYTES_MAX, RecordError};
-pub use self::recovery::SetAside;
-pub use self::state::StateError;
+pub use self::{
+    error::{Damage, OpenError, OpenRemedy, ReadError, WriteError, lacks_descriptors},
+    reader::LogReader,
+    record::{ENTRY_BYTES_MAX, RecordError},
+    recovery::SetAside,
+    state::StateError,
+};
+use crate::{
+    panics::lock,
+    types::{Entry, LogId, Types, Vote},
+};
 
 /// Requests that may wait for the writing thread.
 const JOBS_MAX: usize = 1024;
@@ -58,7 +61,7 @@ const WAITING_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 
 /// The location of a log, and the clock.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct StoreSettings {
     pub place: StoreLocation,
     pub clock: fn() -> Instant,
 }
@@ -89,13 +92,47 @@ pub struct OpenedStore {
     pub healed: usize,
 }
 
-/// The bounds of the log, and the vote.
+/// Where the log begins and ends, and the vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Positions {
     pub purged: Option<LogId>,
     pub last: Option<LogId>,
     pub committed: Option<LogId>,
     pub vote: Option<Vote>,
+}
+
+/// Counters since the store was opened, and the last values of gauges.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreFigures {
+    pub commits: u64,
+    pub entries: u64,
+    /// Bytes that commits wrote to the side file, and later to sled.
+    pub bytes: u64,
+    /// Time from the first write of a commit to the last sync, in all.
+    pub commit_time: Duration,
+    /// The same, of the commit that took longest.
+    pub commit_time_max: Duration,
+    /// Entries read from disk because they were no longer in memory.
+    pub entries_from_disk: u64,
+    /// How often sled was asked for them.
+    pub reads_from_disk: u64,
+    /// Records of purged entries that were removed.
+    pub swept: u64,
+    /// Requests that wait for the writing thread.
+    pub waiting: u64,
+    /// Entries in memory.
+    pub kept_bytes: u64,
+    /// sled's file and the side files.
+    pub disk_bytes: u64,
+}
+
+impl StoreFigures {
+    fn count_commit(&mut self, bytes: usize, took: Duration) {
+        self.commits += 1;
+        self.bytes += bytes as u64;
+        self.commit_time += took;
+        self.commit_time_max = self.commit_time_max.max(took);
+    }
 }
 
 /// The log on disk. Clones are handles of the same log; it is closed with the last, or by [`LogStore::close`].
@@ -112,12 +149,13 @@ pub struct LogStore {
 struct SharedStore {
     tail: Mutex<Tail>,
     archive: Archive,
-    counters: StoreCounters,
+    /// Without the figures of what waits and of memory, which are measured when they are asked for.
+    figures: Mutex<StoreFigures>,
 }
 
 impl LogStore {
     /// Opens the log, or creates one. A log that cannot be trusted is set aside, and a new one created.
-    pub async fn open(settings: Settings) -> Result<OpenedStore, OpenError> {
+    pub async fn open(settings: StoreSettings) -> Result<OpenedStore, OpenError> {
         let place = format!("{:?}", settings.place);
         if let StoreLocation::Directory(directory) = settings.place.clone() {
             let waiting = move || home::wait_before_opening(&directory);
@@ -138,27 +176,24 @@ impl LogStore {
         })
     }
 
-    fn open_blocking(settings: &Settings) -> Result<OpenedStore, OpenError> {
+    fn open_blocking(settings: &StoreSettings) -> Result<OpenedStore, OpenError> {
         let home = LockedDirectory::open(&settings.place)?;
         let path = home.path().to_owned();
         let io = |source| OpenError::Io { doing: "look into", path: path.clone(), source };
         let is_new = !home.log().try_exists().map_err(io)?;
         let (recovered, set_aside) = recovery::open(&home)?;
         let forgotten = home.was_set_aside().map_err(io)?;
-        let Recovered { engine, side, state, bounds, entries, healed } = recovered;
+        let Recovered { engine, side, state, tail, healed } = recovered;
         report(&path, set_aside.as_ref(), healed);
-        let mut tail = Tail::recovered(bounds, entries);
-        tail.vote = state.vote;
-        tail.committed = state.committed;
         let shared = Arc::new(SharedStore {
             tail: Mutex::new(tail),
             archive: Archive::new(home.sled(), engine),
-            counters: StoreCounters::default(),
+            figures: Mutex::default(),
         });
         let io = |source| OpenError::Io { doing: "start a thread for", path: path.clone(), source };
         let mover = Mover::start(Arc::clone(&shared), side.halves(), &state, &path).map_err(io)?;
-        let durable = Durable { side, state };
-        let writer = StoreWriter::new(durable, mover, Arc::clone(&shared), settings.clock, home);
+        let writer =
+            StoreWriter::new(side, state, mover, Arc::clone(&shared), settings.clock, home);
         let (jobs, waiting) = mpsc::channel(JOBS_MAX);
         let thread = thread::Builder::new().name("log-writer".to_owned());
         thread.spawn(move || writer.run(waiting)).map_err(io)?;
@@ -176,7 +211,7 @@ impl LogStore {
         }
     }
 
-    /// Has only the youngest entries stay in memory: those that opening the log has read were applied again.
+    /// Drops all but the youngest entries from memory. Call it once those that were read at the opening are applied again.
     pub fn drop_old(&self) {
         lock(&self.shared.tail).drop_old();
     }
@@ -185,15 +220,16 @@ impl LogStore {
         let tail = lock(&self.shared.tail);
         Positions {
             purged: tail.purged,
-            last: tail.last(),
+            last: tail.last,
             committed: tail.committed,
             vote: tail.vote,
         }
     }
 
     pub fn figures(&self) -> StoreFigures {
-        let kept_bytes = lock(&self.shared.tail).kept_bytes();
-        self.shared.counters.read(JOBS_MAX - self.jobs.capacity(), kept_bytes)
+        let kept_bytes = lock(&self.shared.tail).entries_bytes as u64;
+        let waiting = (JOBS_MAX - self.jobs.capacity()) as u64;
+        StoreFigures { waiting, kept_bytes, ..*lock(&self.shared.figures) }
     }
 
     /// The error after which nothing more is written, if there was one.
@@ -210,6 +246,87 @@ impl LogStore {
     }
 }
 
+impl RaftLogStorage<Types> for LogStore {
+    type LogReader = LogReader;
+
+    async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
+        let tail = lock(&self.shared.tail);
+        Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last_or_purged() })
+    }
+
+    async fn get_log_reader(&mut self) -> LogReader {
+        LogReader::new(Arc::clone(&self.shared))
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let vote = *vote;
+        self.ask(|done| StoreJob::Vote { vote, done }).await
+    }
+
+    /// Written to disk with the next commit, since it may be older than the truth: after a restart a replica applies up
+    /// to here, and learns the rest from the leader.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        lock(&self.shared.tail).committed = committed;
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+        Ok(lock(&self.shared.tail).committed)
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        let bytes = entries.iter().map(bytes_of).sum::<usize>();
+        let permits = bytes.min(WAITING_BYTES_MAX).div_ceil(1024);
+        let permits = u32::try_from(permits).map_err(io::Error::other)?;
+        let closed = || io::Error::other(WriteError::Closed);
+        let room =
+            Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| closed())?;
+        let place = self.jobs.reserve().await.map_err(|_| closed())?;
+        let mut tail = lock(&self.shared.tail);
+        if let Some(failed) = &tail.failed {
+            return Err(io::Error::other(Arc::clone(failed)));
+        }
+        check(tail.next_index(), &entries).map_err(io::Error::other)?;
+        // Readable from now on, as openraft requires; on disk when the callback is called.
+        tail.append(&entries);
+        drop(tail);
+        place.send(StoreJob::Append { entries, flushed: callback, room });
+        Ok(())
+    }
+
+    async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        let truncations = lock(&self.shared.tail).truncate(last_log_id);
+        self.ask(|done| StoreJob::Truncate { after: last_log_id, truncations, done }).await
+    }
+
+    async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
+        lock(&self.shared.tail).purge(log_id);
+        self.ask(|done| StoreJob::Purge { upto: log_id, done }).await
+    }
+}
+
+/// Refuses entries that would leave a hole, or cannot be written.
+fn check(mut expected: Option<u64>, entries: &[Entry]) -> Result<(), WriteError> {
+    for entry in entries {
+        let found = entry.log_id.index;
+        if let Some(expected) = expected.filter(|&expected| expected != found) {
+            return Err(WriteError::Hole { expected, found });
+        }
+        if let EntryPayload::Normal(payload) = &entry.payload
+            && ENTRY_BYTES_MAX < payload.0.len()
+        {
+            return Err(WriteError::EntryTooLarge { bytes: payload.0.len() });
+        }
+        expected = Some(found + 1);
+    }
+    Ok(())
+}
+
 fn report(path: &Path, set_aside: Option<&SetAside>, healed: usize) {
     let path = path.display();
     if healed != 0 {
@@ -223,9 +340,4 @@ fn report(path: &Path, set_aside: Option<&SetAside>, healed: usize) {
             "the log cannot be trusted and was set aside; this replica has to join again"
         );
     }
-}
-
-/// No code panics under these locks that would leave their values half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,10 @@
 //! Merges items into one batch, up to its bounds.
 
-use bincode::Options;
 use convoy_prefix_index::Stamp;
 
 use super::{
     BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, ITEM_BYTES_MAX, Item,
     envelope::{BODY_HEAD_BYTES, HEAD_BYTES},
-    wire::ItemRecord,
 };
 
 /// A batch that is being filled.
@@ -30,8 +28,7 @@ impl BatchBuilder {
     /// Adds an item at `now`, in logical time, or returns it.
     pub fn push(&mut self, item: Item, now: Stamp) -> Result<(), ItemRefused> {
         let bytes = item.encoded_bytes();
-        let limit = ITEM_BYTES_MAX as u64;
-        if limit < bytes {
+        if (ITEM_BYTES_MAX as u64) < bytes {
             return Err(ItemRefused::TooLarge { item: Box::new(item), bytes });
         }
         let after = self.encoded_bytes() + usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -74,15 +71,5 @@ impl BatchBuilder {
 
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
-    }
-}
-
-impl Item {
-    /// Bytes that it takes in a batch.
-    pub fn encoded_bytes(&self) -> u64 {
-        bincode::DefaultOptions::new()
-            .with_fixint_encoding()
-            .serialized_size(&ItemRecord::of(self))
-            .unwrap_or(u64::MAX)
     }
 }

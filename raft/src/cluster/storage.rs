@@ -6,7 +6,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 
 use crate::{
-    store::{self, LogStore, Settings, StoreFigures, StoreLocation},
+    store::{self, LogStore, StoreFigures, StoreLocation, StoreSettings},
     types::Types,
 };
 
@@ -62,7 +62,8 @@ impl Storage for OnDisk {
     type Log = LogStore;
 
     fn open(&self, directory: PathBuf) -> BoxFuture<'static, io::Result<OpenedLog<LogStore>>> {
-        let settings = Settings { place: StoreLocation::Directory(directory), clock: self.clock };
+        let settings =
+            StoreSettings { place: StoreLocation::Directory(directory), clock: self.clock };
         async move {
             let opened = LogStore::open(settings).await.map_err(io::Error::other)?;
             Ok(OpenedLog { log: opened.store, forgotten: opened.forgotten, is_new: opened.is_new })

@@ -51,19 +51,15 @@ impl StoreChanges {
     }
 
     pub(super) fn put(&mut self, tree: SledTree, key: &[u8], value: &[u8]) {
-        self.head(tree, PUT, key);
-        let bytes = u32::try_from(value.len()).expect("records are far smaller than 4 GiB");
-        self.written.extend(bytes.to_le_bytes());
-        self.written.extend(key);
-        self.written.extend(value);
+        self.push(tree, PUT, key, value);
     }
 
     pub(super) fn delete(&mut self, tree: SledTree, key: &[u8]) {
-        self.valueless(tree, DELETE, key);
+        self.push(tree, DELETE, key, &[]);
     }
 
     pub(super) fn cut(&mut self, tree: SledTree, key: &[u8]) {
-        self.valueless(tree, CUT, key);
+        self.push(tree, CUT, key, &[]);
     }
 
     pub(super) fn written(&self) -> &[u8] {
@@ -97,21 +93,18 @@ impl StoreChanges {
         self.count = 0;
     }
 
-    fn valueless(&mut self, tree: SledTree, kind: u8, key: &[u8]) {
-        self.head(tree, kind, key);
-        self.written.extend(0_u32.to_le_bytes());
-        self.written.extend(key);
-    }
-
-    fn head(&mut self, tree: SledTree, kind: u8, key: &[u8]) {
+    fn push(&mut self, tree: SledTree, kind: u8, key: &[u8], value: &[u8]) {
         let tree = match tree {
             SledTree::Log => 0,
             SledTree::State => 1,
         };
-        let bytes = u16::try_from(key.len()).expect("keys are numbers");
-        self.written.push(tree);
-        self.written.push(kind);
-        self.written.extend(bytes.to_le_bytes());
+        let key_bytes = u16::try_from(key.len()).expect("keys are numbers");
+        let value_bytes = u32::try_from(value.len()).expect("records are far smaller than 4 GiB");
+        self.written.extend([tree, kind]);
+        self.written.extend(key_bytes.to_le_bytes());
+        self.written.extend(value_bytes.to_le_bytes());
+        self.written.extend(key);
+        self.written.extend(value);
         self.count += 1;
     }
 }

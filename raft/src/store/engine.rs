@@ -3,15 +3,30 @@
 //! sled's `flush` writes and waits, but never syncs the file: that is done here, on a separate handle of the file. sled
 //! panics on much of the damage that it finds, and does not notice the rest, so callers catch panics and check what
 //! they read.
+//!
+//! sled keeps in memory what has passed through it, far beyond its configured bound. Closed, it takes no memory. So
+//! [`Archive`] keeps it open only while entries are moved into it or read from it.
 
-use std::fs::{self, File};
-use std::io;
-use std::path::Path;
-use std::thread;
-use std::time::Duration;
+use std::{
+    fs::{self, File},
+    io, mem,
+    path::{Path, PathBuf},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
 
-use super::changes::{SledTree, StoreChange, StoreChanges};
-use super::{home, record};
+use super::{
+    changes::{SledTree, StoreChange, StoreChanges},
+    record,
+};
+use crate::{
+    disk::{if_present, sync_directory},
+    panics::lock,
+};
 
 /// sled allocates and frees its file in segments of this size. A single write of more than a quarter of it goes to a
 /// file of its own, which sled never syncs.
@@ -35,7 +50,91 @@ pub(super) const REMOVED_MAX: usize = 256;
 const LOCK_ATTEMPTS_MAX: u32 = 500;
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
+/// Uses of sled before it is closed and opened again. Each passes a MiB or two through it.
+const USES_MAX: u8 = 8;
+
 const STATE_KEY: &[u8] = b"state";
+
+/// The directory of sled's files, and sled while it is open.
+#[derive(Debug)]
+pub(super) struct Archive {
+    directory: PathBuf,
+    state: Mutex<SledState>,
+    /// The thread that holds the lock hangs in sled.
+    given_up: AtomicBool,
+}
+
+#[derive(Debug)]
+enum SledState {
+    Open {
+        engine: SledEngine,
+        uses: u8,
+    },
+    Resting,
+    /// The store is closed, and another process may have the directory.
+    Closed,
+}
+
+impl Archive {
+    pub(super) fn new(directory: PathBuf, engine: SledEngine) -> Self {
+        let state = Mutex::new(SledState::Open { engine, uses: 0 });
+        Self { directory, state, given_up: AtomicBool::new(false) }
+    }
+
+    /// Runs `work` with sled, one call at a time. After an error or a panic sled is opened again. `None` once the store
+    /// is closed.
+    pub(super) fn with<T, E: From<sled::Error>>(
+        &self,
+        work: impl FnOnce(&mut SledEngine) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        if self.given_up.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let mut state = lock(&self.state);
+        // The thread that held the lock returned after all, and another log may be there.
+        if self.given_up.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let (mut engine, uses) = match mem::replace(&mut *state, SledState::Resting) {
+            SledState::Open { engine, uses } if uses < USES_MAX => (engine, uses),
+            SledState::Closed => {
+                *state = SledState::Closed;
+                return Ok(None);
+            }
+            used @ (SledState::Open { .. } | SledState::Resting) => {
+                drop(used);
+                (SledEngine::open(&self.directory)?, 0)
+            }
+        };
+        // The same may have happened while sled was opened.
+        if self.given_up.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let done = work(&mut engine)?;
+        *state = SledState::Open { engine, uses: uses + 1 };
+        Ok(Some(done))
+    }
+
+    /// Closes sled until it is needed again.
+    pub(super) fn rest(&self) {
+        let mut state = lock(&self.state);
+        if matches!(*state, SledState::Open { .. }) {
+            *state = SledState::Resting;
+        }
+    }
+
+    /// Closes sled for good.
+    pub(super) fn close(&self) {
+        if !self.given_up.load(Ordering::Relaxed) {
+            *lock(&self.state) = SledState::Closed;
+        }
+    }
+
+    /// Stops waiting for sled, which hangs with the lock held.
+    pub(super) fn give_up(&self) {
+        self.given_up.store(true, Ordering::Relaxed);
+    }
+}
 
 /// An open sled.
 #[derive(Debug)]
@@ -55,7 +154,7 @@ impl SledEngine {
         remove_half_written(directory)?;
         let database = open_unlocked(directory)?;
         // sled has written a new snapshot of its page table. The previous one will soon be wrong.
-        home::sync_directory(directory)?;
+        sync_directory(directory)?;
         Ok(Self {
             log: database.open_tree("log")?,
             state: database.open_tree("state")?,
@@ -202,12 +301,7 @@ fn open_unlocked(directory: &Path) -> Result<sled::Db, sled::Error> {
 
 /// Removes the rest of a snapshot that sled was writing in a crash. sled would read it, and fail.
 fn remove_half_written(directory: &Path) -> io::Result<()> {
-    let files = match fs::read_dir(directory) {
-        Ok(files) => files,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
-    };
-    for file in files {
+    for file in if_present(fs::read_dir(directory))?.into_iter().flatten() {
         let path = file?.path();
         if path.extension().is_some_and(|extension| extension == "generating") {
             fs::remove_file(path)?;

@@ -1,11 +1,12 @@
 //! The errors of the store, and their remedies.
 
-use std::io;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::{io, path::PathBuf, time::Duration};
 
-use super::record::{ENTRY_BYTES_MAX, RecordError};
-use super::state::StateError;
+use super::{
+    record::{ENTRY_BYTES_MAX, RecordError},
+    state::StateError,
+};
+use crate::panics::caught;
 
 /// Why the store could not be opened. Damage is no reason: a damaged log is set aside.
 #[derive(Debug, thiserror::Error)]
@@ -126,30 +127,11 @@ pub enum WriteError {
     Closed,
 }
 
-/// What helps against a [`WriteError`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteRemedy {
-    /// The caller broke a rule of the log; nothing was written.
-    Refuse,
-    /// The content of the disk is unknown. Open the store again: that checks the log, and repairs it or sets it aside.
-    Reopen,
-}
-
-impl WriteError {
-    pub fn remedy(&self) -> WriteRemedy {
-        match self {
-            Self::Hole { .. } | Self::EntryTooLarge { .. } => WriteRemedy::Refuse,
-            Self::Side { .. }
-            | Self::Unreadable(_)
-            | Self::Lost { .. }
-            | Self::Engine(_)
-            | Self::State(_)
-            | Self::Panic { .. }
-            | Self::Endless { .. }
-            | Self::Missing { .. }
-            | Self::Closed => WriteRemedy::Reopen,
-        }
-    }
+/// Does `work`, and returns a panic in it as an error.
+pub(super) fn caught_writing<T>(
+    work: impl FnOnce() -> Result<T, WriteError>,
+) -> Result<T, WriteError> {
+    caught(work).map_err(|message| WriteError::Panic { message })?
 }
 
 /// Why entries could not be read.
@@ -161,13 +143,6 @@ pub enum ReadError {
     Record(#[from] RecordError),
     #[error("sled cannot read")]
     Engine(#[from] sled::Error),
-    #[error("the reading thread ended: {message}")]
-    Thread { message: String },
-}
-
-/// The message of a panic.
-pub(super) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    text.unwrap_or("nothing").to_owned()
+    #[error("sled panicked while the log was read: {message}")]
+    Panic { message: String },
 }

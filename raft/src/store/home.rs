@@ -13,13 +13,16 @@
 //! <home>/settled/     the same, once it no longer counts as forgotten votes
 //! ```
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
+    io::{self, ErrorKind, Write},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use super::{StoreLocation, error::OpenError};
+use crate::disk::{if_present, list, replace_directory, sync_directory};
 
 const LOCK: &str = "lock";
 
@@ -39,17 +42,8 @@ const MARK: &str = "temporary";
 
 /// Makes logs that were set aside in `directory` no longer count as forgotten votes.
 pub(crate) fn settle(directory: &Path) -> io::Result<()> {
-    for file in fs::read_dir(directory)? {
-        let file = file?;
-        if file.file_name().to_string_lossy().starts_with(DAMAGED) {
-            let settled = directory.join(SETTLED);
-            match fs::remove_dir_all(&settled) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                Ok(()) | Err(_) => fs::rename(file.path(), settled)?,
-            }
-        }
-    }
-    Ok(())
+    let damaged = list(directory, DAMAGED)?;
+    damaged.iter().try_for_each(|log| replace_directory(log, &directory.join(SETTLED)))
 }
 
 /// Openings in a row that did not finish, after which the next ones wait.
@@ -67,11 +61,8 @@ pub(super) fn wait_before_opening(directory: &Path) -> Duration {
 
 /// How many openings in a row did not finish.
 fn unfinished_openings(directory: &Path) -> io::Result<u8> {
-    match fs::read(directory.join(OPENINGS)) {
-        Ok(content) => Ok(content.first().copied().unwrap_or(0)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
-        Err(error) => Err(error),
-    }
+    let content = if_present(fs::read(directory.join(OPENINGS)))?.unwrap_or_default();
+    Ok(content.first().copied().unwrap_or(0))
 }
 
 /// A locked directory. Unlocked when dropped; if it is temporary, removed.
@@ -85,14 +76,9 @@ pub(crate) struct LockedDirectory {
 impl LockedDirectory {
     pub(crate) fn open(place: &StoreLocation) -> Result<Self, OpenError> {
         match place {
-            StoreLocation::Directory(path) => Self::at(path),
+            StoreLocation::Directory(path) => Self::take(path, false),
             StoreLocation::Temporary(parents) => Self::temporary_in(parents),
         }
-    }
-
-    /// Locks `path`, and creates it if it is missing.
-    fn at(path: &Path) -> Result<Self, OpenError> {
-        Self::take(path, false)
     }
 
     /// Creates a temporary directory in the first of `parents` that can hold one.
@@ -165,19 +151,13 @@ impl LockedDirectory {
 
     /// Whether a log was ever set aside here.
     pub(super) fn was_set_aside(&self) -> io::Result<bool> {
-        for file in fs::read_dir(&self.path)? {
-            if file?.file_name().to_string_lossy().starts_with(DAMAGED) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(!list(&self.path, DAMAGED)?.is_empty())
     }
 
     /// Sets the log aside, removes the one that was set aside before, and returns the new path.
     pub(super) fn set_aside(&self) -> io::Result<PathBuf> {
         let mut last = 0;
-        for file in fs::read_dir(&self.path)? {
-            let path = file?.path();
+        for path in list(&self.path, DAMAGED)? {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if let Some(number) = name.strip_prefix(DAMAGED).and_then(|text| text.parse().ok()) {
                 last = last.max(number);
@@ -190,6 +170,7 @@ impl LockedDirectory {
         Ok(aside)
     }
 
+    /// Locks `path`, and creates it if it is missing.
     fn take(path: &Path, temporary: bool) -> Result<Self, OpenError> {
         let failed = |source| OpenError::Directory { path: path.to_owned(), source };
         private().recursive(true).create(path).map_err(failed)?;
@@ -273,11 +254,6 @@ pub(super) fn check_disk(path: &Path) -> io::Result<()> {
     let mut openings = File::options().append(true).create(true).open(path.join(OPENINGS))?;
     openings.write_all(&[0])?;
     openings.sync_all()
-}
-
-/// Makes names in `path` durable.
-pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 /// The total size of the files under `path`.

@@ -3,23 +3,29 @@
 //! An entry costs sled far less this way than if each were synced alone, and no request waits for it. The thread also
 //! removes purged entries, in steps between which a half can be moved.
 
-use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        mpsc::{Receiver, SyncSender, TryRecvError, sync_channel},
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
 
-use super::changes::StoreChanges;
-use super::engine::{REMOVED_MAX, SledEngine};
-use super::error::{WriteError, panic_text};
-use super::figures::StoreCounters;
-use super::side::{Half, Halves};
-use super::state::State;
-use super::tail::Moved;
-use super::{SharedStore, home, lock, timeout};
+use super::{
+    SharedStore,
+    changes::StoreChanges,
+    engine::{REMOVED_MAX, SledEngine},
+    error::{WriteError, caught_writing},
+    home,
+    side::{Half, Halves},
+    state::CommitState,
+    tail::Moved,
+    timeout,
+};
+use crate::panics::lock;
 
 /// A half of the side file that has to be moved.
 #[derive(Debug)]
@@ -49,7 +55,7 @@ impl Mover {
     pub(super) fn start(
         shared: Arc<SharedStore>,
         halves: Arc<Halves>,
-        state: &State,
+        state: &CommitState,
         home: &Path,
     ) -> io::Result<Self> {
         let (sender, full) = sync_channel(1);
@@ -91,7 +97,7 @@ impl Mover {
             return Ok(());
         }
         self.moving = false;
-        let timeouts = (self.timeouts)(self.shared.counters.disk_bytes.load(Ordering::Relaxed));
+        let timeouts = (self.timeouts)(lock(&self.shared.figures).disk_bytes);
         let outcome = timeout::receive(&self.outcomes, timeouts, || home::check_disk(&self.home));
         outcome.unwrap_or_else(|| {
             self.thread = None;
@@ -138,8 +144,8 @@ impl Moving {
                 full.recv().map_err(|_| TryRecvError::Disconnected)
             };
             let outcome = match next {
-                Ok(full) => Some(caught(|| self.take(&full))),
-                Err(TryRecvError::Empty) => caught(|| self.sweep()).err().map(Err),
+                Ok(full) => Some(caught_writing(|| self.take(&full))),
+                Err(TryRecvError::Empty) => caught_writing(|| self.sweep()).err().map(Err),
                 Err(TryRecvError::Disconnected) => return,
             };
             if let Some(outcome) = outcome {
@@ -183,7 +189,7 @@ impl Moving {
         Ok(())
     }
 
-    fn note_purged(&mut self, state: &State) {
+    fn note_purged(&mut self, state: &CommitState) {
         let purged = state.purged.map(|purged| purged.log_id.index);
         self.sweeping |= self.purged != purged;
         self.purged = purged;
@@ -197,19 +203,14 @@ impl Moving {
         let swept = self.shared.archive.with(|engine| engine.sweep(purged))?;
         let swept = swept.ok_or(WriteError::Closed)?;
         self.sweeping = swept == REMOVED_MAX;
-        StoreCounters::add(&self.shared.counters.swept, swept);
+        lock(&self.shared.figures).swept += swept as u64;
         Ok(())
     }
 }
 
-fn read_state(engine: &SledEngine) -> Result<State, WriteError> {
+fn read_state(engine: &SledEngine) -> Result<CommitState, WriteError> {
     let written = engine.state()?;
-    Ok(written.map(|written| State::read(&written)).transpose()?.unwrap_or_default())
-}
-
-fn caught(work: impl FnOnce() -> Result<(), WriteError>) -> Result<(), WriteError> {
-    let outcome = catch_unwind(AssertUnwindSafe(work));
-    outcome.unwrap_or_else(|panic| Err(WriteError::Panic { message: panic_text(&*panic) }))
+    Ok(written.map(|written| CommitState::read(&written)).transpose()?.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -218,8 +219,7 @@ mod tests {
 
     use super::*;
     use crate::store::{
-        StoreLocation, archive::Archive, home::LockedDirectory, recovery, recovery::Recovered,
-        tail::Tail,
+        StoreLocation, engine::Archive, home::LockedDirectory, recovery, recovery::Recovered,
     };
 
     #[test]
@@ -228,11 +228,11 @@ mod tests {
         let home =
             LockedDirectory::open(&StoreLocation::Directory(directory.path().to_owned())).unwrap();
         let (recovered, _) = recovery::open(&home).unwrap();
-        let Recovered { engine, mut side, state, bounds, entries, .. } = recovered;
+        let Recovered { engine, mut side, state, tail, .. } = recovered;
         let shared = Arc::new(SharedStore {
-            tail: Mutex::new(Tail::recovered(bounds, entries)),
+            tail: Mutex::new(tail),
             archive: Archive::new(home.sled(), engine),
-            counters: StoreCounters::default(),
+            figures: Mutex::default(),
         });
         let mut mover =
             Mover::start(Arc::clone(&shared), side.halves(), &state, home.path()).unwrap();

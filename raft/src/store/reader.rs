@@ -1,21 +1,27 @@
 //! Reads entries: young ones from memory, others from sled, on a thread that may block.
 
-use std::collections::{Bound, VecDeque};
-use std::fmt::Debug;
-use std::io;
-use std::ops::{Range, RangeBounds};
-use std::sync::Arc;
+use std::{
+    collections::{Bound, VecDeque},
+    fmt::Debug,
+    io,
+    ops::{Range, RangeBounds},
+    sync::Arc,
+};
 
 use futures_util::stream::{self, Stream};
 use openraft::{OptionalSend, RaftLogReader};
 
-use super::engine::SledEngine;
-use super::error::{ReadError, WriteError, panic_text};
-use super::figures::StoreCounters;
-use super::record::Assembly;
-use super::tail::{TailRange, bytes_of};
-use super::{SharedStore, lock};
-use crate::types::{Entry, Types, Vote};
+use super::{
+    SharedStore,
+    engine::SledEngine,
+    error::{ReadError, WriteError},
+    record::Assembly,
+    tail::{TailRange, bytes_of},
+};
+use crate::{
+    panics::{caught, lock},
+    types::{Entry, Types, Vote},
+};
 
 /// Bytes read at once where the reader accepts any number of entries.
 const STEP_BYTES: usize = 1024 * 1024;
@@ -97,19 +103,19 @@ impl LogReader {
             return Ok(None);
         }
         // Entries that were purged meanwhile may be missing.
-        let from = on_disk.start.max(tail.first_index());
+        let from = on_disk.start.max(tail.first_index);
         drop(tail);
         entries.retain(|entry| from <= entry.log_id.index);
         let mut expected = from..on_disk.end;
         for entry in &entries {
             match expected.next() {
                 Some(index) if index == entry.log_id.index => {}
-                Some(index) => return Err(other(ReadError::Missing { index })),
+                Some(index) => return Err(io::Error::other(ReadError::Missing { index })),
                 None => break,
             }
         }
         if entries.is_empty() && !expected.is_empty() {
-            return Err(other(ReadError::Missing { index: expected.start }));
+            return Err(io::Error::other(ReadError::Missing { index: expected.start }));
         }
         Ok(Some(entries))
     }
@@ -117,19 +123,16 @@ impl LogReader {
     async fn read_disk(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let shared = Arc::clone(&self.shared);
         let read = tokio::task::spawn_blocking(move || {
-            shared.archive.with(|engine| read_entries(engine, range))
+            let read = caught(|| shared.archive.with(|engine| read_entries(engine, range)));
+            read.map_err(|message| ReadError::Panic { message })?
         });
-        let entries = match read.await {
-            Ok(read) => read.map_err(other)?.ok_or_else(|| other(WriteError::Closed))?,
-            Err(error) => {
-                let message = error
-                    .try_into_panic()
-                    .map_or_else(|error| error.to_string(), |panic| panic_text(&*panic));
-                return Err(other(ReadError::Thread { message }));
-            }
-        };
-        StoreCounters::add(&self.shared.counters.entries_from_disk, entries.len());
-        StoreCounters::add(&self.shared.counters.reads_from_disk, 1);
+        let entries = read
+            .await?
+            .map_err(io::Error::other)?
+            .ok_or_else(|| io::Error::other(WriteError::Closed))?;
+        let mut figures = lock(&self.shared.figures);
+        figures.entries_from_disk += entries.len() as u64;
+        figures.reads_from_disk += 1;
         Ok(entries)
     }
 
@@ -159,7 +162,7 @@ impl RaftLogReader<Types> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read_all(bounds(&range)).await
+        self.read_all(half_open(&range)).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -186,7 +189,7 @@ impl RaftLogReader<Types> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let rest = bounds(&range);
+        let rest = half_open(&range);
         let unread = Vec::new().into_iter();
         Box::pin(stream::try_unfold(
             (self, rest, unread),
@@ -234,7 +237,7 @@ fn read_entries(engine: &SledEngine, range: Range<u64>) -> Result<Vec<Entry>, Re
     Ok(entries)
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
+fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(&start) => start,
         Bound::Excluded(&start) => start.saturating_add(1),
@@ -246,8 +249,4 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
         Bound::Unbounded => u64::MAX,
     };
     start..end
-}
-
-fn other(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
-    io::Error::other(error)
 }

@@ -6,12 +6,10 @@
 use std::mem;
 
 use bytes::Bytes;
-use openraft::EntryPayload;
-use openraft::impls::leader_id_adv::LeaderId;
+use openraft::{EntryPayload, impls::leader_id_adv::LeaderId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::binary;
-use super::state::EntryPosition;
+use super::{binary, state::EntryPosition};
 use crate::types::{Entry, LogId, Payload};
 
 /// Bytes of a part. sled moves a leaf of up to twenty such values as one, and must not put it into a file beside its
@@ -163,7 +161,7 @@ struct RecordPart<'a> {
 impl<'a> RecordPart<'a> {
     fn read(key: &[u8], value: &'a [u8]) -> Result<Self, RecordError> {
         let (index, part) = parse_key(key)?;
-        Self::read_value(key, value, (index, part))
+        Self::read_value(key, value, index, part)
             .ok_or(RecordError::Checksum { index, part })
             .and_then(|(format, read)| match format {
                 FORMAT => Ok(read),
@@ -171,14 +169,13 @@ impl<'a> RecordPart<'a> {
             })
     }
 
-    fn read_value(key: &[u8], value: &'a [u8], named: (u64, u16)) -> Option<(u8, Self)> {
+    fn read_value(key: &[u8], value: &'a [u8], index: u64, number: u16) -> Option<(u8, Self)> {
         let (written, sum) = value.split_last_chunk::<SUM_BYTES>()?;
         if checksum(key, written) != u64::from_le_bytes(*sum) {
             return None;
         }
         let (head, bytes) = written.split_first_chunk::<HEAD_BYTES>()?;
         let &[format, number_low, number_high, count_low, count_high, ref chain @ ..] = head;
-        let (index, number) = named;
         let count = u16::from_le_bytes([count_low, count_high]);
         let chain = u64::from_le_bytes(*chain);
         (u16::from_le_bytes([number_low, number_high]) == number)

@@ -1,24 +1,30 @@
 //! Opening a log: commits that sled lost are replayed, everything is checked, and a log that cannot be trusted is set
 //! aside.
 
-use std::collections::VecDeque;
-use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::PermissionsExt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::{
+    collections::VecDeque,
+    fs::{self, Permissions},
+    io::{self, ErrorKind},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use super::changes::{SledTree, StoreChanges};
-use super::engine::SledEngine;
-use super::error::{Damage, OpenError, lacks_descriptors, panic_text};
-use super::home::{self, LockedDirectory};
-use super::record::{self, Assembly, Chained};
-use super::side::{Records, SideFile};
-use super::state::{EntryPosition, ROOT, State};
-use super::tail::{LogBounds, OPENED_BYTES_MAX, bytes_of};
-use super::timeout;
-use crate::types::Entry;
+use super::{
+    changes::{SledTree, StoreChanges},
+    engine::SledEngine,
+    error::{Damage, OpenError, lacks_descriptors},
+    home::{self, LockedDirectory},
+    record::{self, Assembly, Chained},
+    side::{Records, SideFile},
+    state::{CommitState, EntryPosition, ROOT},
+    tail::{OPENED_BYTES_MAX, Tail, bytes_of},
+    timeout,
+};
+use crate::{
+    disk::{if_present, sync_directory},
+    panics::caught,
+};
 
 /// A log whose opening fails to finish this often is set aside: sled may have ended the process.
 ///
@@ -31,10 +37,8 @@ const OPENINGS_MAX: u8 = 16;
 pub(super) struct Recovered {
     pub(super) engine: SledEngine,
     pub(super) side: SideFile,
-    pub(super) state: State,
-    pub(super) bounds: LogBounds,
-    /// The youngest entries.
-    pub(super) entries: VecDeque<Entry>,
+    pub(super) state: CommitState,
+    pub(super) tail: Tail,
     /// Commits that sled did not have, replayed from the side file.
     pub(super) healed: usize,
 }
@@ -111,10 +115,7 @@ impl<T: Into<Damage>> From<T> for Trouble {
 fn make(home: &LockedDirectory) -> Result<(), OpenError> {
     let path = home.unfinished();
     let made = (|| {
-        match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        if_present(fs::remove_dir_all(&path))?;
         home::private().create(&path)?;
         let sled = path.join("sled");
         let mut engine = SledEngine::open(&sled)?;
@@ -124,9 +125,9 @@ fn make(home: &LockedDirectory) -> Result<(), OpenError> {
         SideFile::open(&path)?;
         home::sync_tree(&path)?;
         fs::rename(&path, home.log())?;
-        home::sync_directory(home.path())?;
+        sync_directory(home.path())?;
         // The directory itself may be new.
-        home.path().parent().map_or(Ok(()), home::sync_directory)
+        home.path().parent().map_or(Ok(()), sync_directory)
     })();
     made.map_err(|source| OpenError::Io { doing: "make a log in", path, source })
 }
@@ -149,8 +150,7 @@ fn attempt_within(
 
 /// Opens and checks. Whatever sled does with a damaged file is returned as an error.
 fn attempt(log: &Path) -> Result<Recovered, Trouble> {
-    catch_unwind(AssertUnwindSafe(|| recover(log)))
-        .unwrap_or_else(|panic| Err(Damage::Panic { message: panic_text(&*panic) }.into()))
+    caught(|| recover(log)).map_err(|message| Damage::Panic { message })?
 }
 
 fn recover(log: &Path) -> Result<Recovered, Trouble> {
@@ -164,11 +164,11 @@ fn recover(log: &Path) -> Result<Recovered, Trouble> {
     let healed = heal(&mut engine, &records)?;
     let state = match read_state(&engine)? {
         Some(state) => state,
-        None if engine.is_empty() => State::default(),
+        None if engine.is_empty() => CommitState::default(),
         None => return Err(Damage::Stateless.into()),
     };
-    let (bounds, entries) = check_entries(&mut engine, &state)?;
-    Ok(Recovered { engine, side, state, bounds, entries, healed })
+    let tail = check_entries(&mut engine, &state)?;
+    Ok(Recovered { engine, side, state, tail, healed })
 }
 
 /// Replays into sled the commits that only the side file has.
@@ -186,16 +186,13 @@ fn heal(engine: &mut SledEngine, records: &Records) -> Result<usize, Trouble> {
     Ok(usize::try_from(side.saturating_sub(known)).unwrap_or(usize::MAX))
 }
 
-fn read_state(engine: &SledEngine) -> Result<Option<State>, Trouble> {
+fn read_state(engine: &SledEngine) -> Result<Option<CommitState>, Trouble> {
     let written = engine.state().map_err(engine_trouble)?;
-    Ok(written.map(|written| State::read(&written)).transpose()?)
+    Ok(written.map(|written| CommitState::read(&written)).transpose()?)
 }
 
 /// Reads the whole log, and checks it against `state`.
-fn check_entries(
-    engine: &mut SledEngine,
-    state: &State,
-) -> Result<(LogBounds, VecDeque<Entry>), Trouble> {
+fn check_entries(engine: &mut SledEngine, state: &CommitState) -> Result<Tail, Trouble> {
     let from = state.purged.map_or(0, |purged| purged.log_id.index + 1);
     let end = state.last.map_or(from, |last| last.log_id.index + 1);
     let expected = state.purged.map(|_| from);
@@ -231,12 +228,7 @@ fn check_entries(
     if beyond.count() != 0 {
         engine.apply(&beyond).and_then(|()| engine.finish()).map_err(engine_trouble)?;
     }
-    let bounds = LogBounds {
-        purged: state.purged.map(|at| at.log_id),
-        first_index: first.unwrap_or(from),
-        last: last.map(|at| at.log_id),
-    };
-    Ok((bounds, entries))
+    Ok(Tail::recovered(state, first.unwrap_or(from), entries))
 }
 
 /// Separates errors of the system from damage. When in doubt it is damage: a replica that joins again costs less than

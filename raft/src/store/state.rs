@@ -18,7 +18,7 @@ pub(super) struct EntryPosition {
 
 /// Vote and positions. Written with every commit, into sled and into the side file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct CommitState {
     /// Counts commits of this store, from one.
     pub(super) commit: u64,
     pub(super) vote: Option<Vote>,
@@ -42,7 +42,7 @@ pub enum StateError {
 
 const FORMAT: u8 = 2;
 
-impl State {
+impl CommitState {
     pub(super) fn write(&self) -> Vec<u8> {
         let mut written = vec![FORMAT];
         written.extend(binary::write(self));

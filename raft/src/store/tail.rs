@@ -1,14 +1,12 @@
-//! The readers' view: the log's bounds, the vote, and the youngest entries, in memory.
+//! The readers' view: the log's extent, the vote, and the youngest entries, in memory.
 //!
 //! An entry is here from its append until it is in sled and the bound is exceeded.
 
-use std::collections::VecDeque;
-use std::ops::Range;
-use std::sync::Arc;
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use openraft::EntryPayload;
 
-use super::error::WriteError;
+use super::{error::WriteError, state::CommitState};
 use crate::types::{Entry, LogId, Vote};
 
 /// Bytes of entries kept in memory once they are in sled. Replicas that lag by seconds are served from here, without
@@ -21,34 +19,24 @@ pub(super) const OPENED_BYTES_MAX: usize = 64 * KEPT_BYTES_MAX;
 /// Memory of an entry beside its payload.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// The youngest entries of the log, and its bounds.
+/// The youngest entries of the log, and where it begins and ends.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     pub(super) purged: Option<LogId>,
     /// No entry stands before this index.
-    first_index: u64,
+    pub(super) first_index: u64,
     /// The last entry, while there is one.
-    last: Option<LogId>,
+    pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     entries: VecDeque<Entry>,
-    entries_bytes: usize,
+    pub(super) entries_bytes: usize,
     /// The first index that is not in sled.
     moved_before: u64,
     /// Counts truncations, so that a reader notices a concurrent one.
     pub(super) truncations: u64,
     /// The error after which nothing more is written.
     pub(super) failed: Option<Arc<WriteError>>,
-}
-
-/// The bounds of a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LogBounds {
-    pub(super) purged: Option<LogId>,
-    /// No entry stands before this index.
-    pub(super) first_index: u64,
-    /// The last entry, while there is one.
-    pub(super) last: Option<LogId>,
 }
 
 /// How much of the log was moved to sled.
@@ -71,30 +59,29 @@ pub(super) struct TailRange {
 }
 
 impl Tail {
-    /// From a log that was read from disk; `entries` are its youngest.
-    pub(super) fn recovered(log: LogBounds, entries: VecDeque<Entry>) -> Self {
-        let LogBounds { purged, first_index, last } = log;
-        let entries_bytes = entries.iter().map(bytes_of).sum();
-        let moved_before = last.map_or(0, |last| last.index + 1);
-        Self { purged, first_index, last, entries, entries_bytes, moved_before, ..Self::default() }
-    }
-
-    /// No entry stands before this index.
-    pub(super) fn first_index(&self) -> u64 {
-        self.first_index
+    /// From a log that was read from disk, and agrees with `state`. `entries` are its youngest.
+    pub(super) fn recovered(
+        state: &CommitState,
+        first_index: u64,
+        entries: VecDeque<Entry>,
+    ) -> Self {
+        let last = state.last.map(|last| last.log_id);
+        Self {
+            purged: state.purged.map(|purged| purged.log_id),
+            first_index,
+            last,
+            vote: state.vote,
+            committed: state.committed,
+            entries_bytes: entries.iter().map(bytes_of).sum(),
+            entries,
+            moved_before: last.map_or(0, |last| last.index + 1),
+            ..Self::default()
+        }
     }
 
     /// The last entry, or the last purged one if there is none.
     pub(super) fn last_or_purged(&self) -> Option<LogId> {
         self.last.or(self.purged)
-    }
-
-    pub(super) fn last(&self) -> Option<LogId> {
-        self.last
-    }
-
-    pub(super) fn kept_bytes(&self) -> usize {
-        self.entries_bytes
     }
 
     /// The index that the next entry must have, if there is a constraint.

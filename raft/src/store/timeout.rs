@@ -3,10 +3,12 @@
 //! On some damaged files sled neither fails nor panics, and never returns. No thread can be ended from outside, so one
 //! that is abandoned stays with the process, and may keep a core busy.
 
-use std::io;
-use std::sync::mpsc::{self, Receiver};
-use std::thread;
-use std::time::Duration;
+use std::{
+    io,
+    sync::mpsc::{self, Receiver},
+    thread,
+    time::Duration,
+};
 
 /// The timeouts for a log of `bytes`, before the disk is checked and after it: far longer than any log was seen to
 /// take, on a slow disk and a busy processor.

@@ -4,44 +4,98 @@
 //! sync share the next one. Requests keep their order, votes and entries alike. After an error it writes nothing more,
 //! since the content of the disk is unknown; the store has to be opened again.
 
-use std::mem;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::{io, mem, path::PathBuf, sync::Arc, time::Instant};
 
-use tokio::sync::mpsc::Receiver;
-use tokio::sync::mpsc::error::TryRecvError;
+use openraft::storage::IOFlushed;
+use tokio::sync::{
+    OwnedSemaphorePermit,
+    mpsc::{Receiver, error::TryRecvError},
+    oneshot,
+};
 
-use super::changes::{SledTree, StoreChanges};
-use super::engine::SledEngine;
-use super::error::{WriteError, panic_text};
-use super::figures::StoreCounters;
-use super::home::LockedDirectory;
-use super::job::{CommitCallback, CommitWaiter, StoreJob};
-use super::mover::{Full, Mover};
-use super::record;
-use super::side::{self, Fill, SideFile};
-use super::state::{EntryPosition, State};
-use super::tail::Moved;
-use super::{SharedStore, lock};
-use crate::types::{Entry, LogId};
+use super::{
+    SharedStore,
+    changes::{SledTree, StoreChanges},
+    engine::SledEngine,
+    error::{WriteError, caught_writing},
+    home::LockedDirectory,
+    mover::{Full, Mover},
+    record,
+    side::{self, Fill, SideFile},
+    state::{CommitState, EntryPosition},
+    tail::Moved,
+};
+use crate::{
+    panics::{caught, lock},
+    types::{Entry, LogId, Types, Vote},
+};
 
 /// A commit takes no further requests once it has this many bytes.
 const COMMIT_BYTES_MAX: usize = 1024 * 1024;
 
-/// The side file, and the state that is on disk.
-pub(super) struct Durable {
-    pub(super) side: SideFile,
-    pub(super) state: State,
+/// One request.
+pub(super) enum StoreJob {
+    Append {
+        entries: Vec<Entry>,
+        flushed: IOFlushed<Types>,
+        room: OwnedSemaphorePermit,
+    },
+    Vote {
+        vote: Vote,
+        done: CommitCallback,
+    },
+    /// Remove all entries after this one. Readers count this many truncations by now.
+    Truncate {
+        after: Option<LogId>,
+        truncations: u64,
+        done: CommitCallback,
+    },
+    /// Remove all entries up to this one.
+    Purge {
+        upto: LogId,
+        done: CommitCallback,
+    },
+    /// Write all waiting requests, and end.
+    Close {
+        done: CommitCallback,
+    },
+}
+
+pub(super) type CommitCallback = oneshot::Sender<io::Result<()>>;
+
+/// The callback of a request that waits for a commit.
+enum CommitWaiter {
+    Append { flushed: IOFlushed<Types>, _room: OwnedSemaphorePermit },
+    Other(CommitCallback),
+}
+
+impl CommitWaiter {
+    /// The callback of `job`, or that of a request to close.
+    fn of(job: StoreJob) -> Result<Self, CommitCallback> {
+        match job {
+            StoreJob::Append { flushed, room, .. } => Ok(Self::Append { flushed, _room: room }),
+            StoreJob::Vote { done, .. }
+            | StoreJob::Truncate { done, .. }
+            | StoreJob::Purge { done, .. } => Ok(Self::Other(done)),
+            StoreJob::Close { done } => Err(done),
+        }
+    }
+
+    fn answer(self, outcome: Result<(), Arc<WriteError>>) {
+        let outcome = outcome.map_err(io::Error::other);
+        match self {
+            Self::Append { flushed, .. } => flushed.io_completed(outcome),
+            // The caller may have gone; the write stands.
+            Self::Other(done) => drop(done.send(outcome)),
+        }
+    }
 }
 
 /// The thread's state.
 pub(super) struct StoreWriter {
     side: SideFile,
     mover: Mover,
-    state: State,
+    state: CommitState,
     shared: Arc<SharedStore>,
     clock: fn() -> Instant,
     changes: StoreChanges,
@@ -60,13 +114,13 @@ pub(super) struct StoreWriter {
 
 impl StoreWriter {
     pub(super) fn new(
-        durable: Durable,
+        side: SideFile,
+        state: CommitState,
         mover: Mover,
         shared: Arc<SharedStore>,
         clock: fn() -> Instant,
         home: LockedDirectory,
     ) -> Self {
-        let Durable { side, state } = durable;
         let [first, second] = side::paths(&home.log());
         let before = state.next_index().unwrap_or(0);
         let files = [home.sled().join("db"), first, second];
@@ -89,18 +143,13 @@ impl StoreWriter {
 
     /// Handles requests until the last sender is dropped, or one asks to close.
     pub(super) fn run(mut self, mut jobs: Receiver<StoreJob>) {
-        let outcome = catch_unwind(AssertUnwindSafe(|| self.serve_all(&mut jobs)));
-        let outcome =
-            outcome.unwrap_or_else(|panic| Err(WriteError::Panic { message: panic_text(&*panic) }));
-        let closing = match outcome {
-            Ok(closing) => closing,
-            Err(error) => self.refuse_all(error, &mut jobs),
-        };
+        let outcome = caught_writing(|| self.serve_all(&mut jobs));
+        let closing = outcome.unwrap_or_else(|error| self.refuse_all(error, &mut jobs));
         jobs.close();
         let Self { mover, shared, home, .. } = self;
         drop(mover);
         // sled writes once more when it is closed. Nothing depends on that.
-        let _ = catch_unwind(AssertUnwindSafe(|| shared.archive.close()));
+        let _ = caught(|| shared.archive.close());
         drop(home);
         if let Some(done) = closing {
             let _ = done.send(Ok(()));
@@ -140,7 +189,7 @@ impl StoreWriter {
         match job {
             StoreJob::Append { entries, flushed, room } => {
                 let outcome = entries.iter().try_for_each(|entry| self.append(entry));
-                StoreCounters::add(&self.shared.counters.entries, entries.len());
+                lock(&self.shared.figures).entries += entries.len() as u64;
                 self.waiting.push(CommitWaiter::Append { flushed, _room: room });
                 return outcome;
             }
@@ -257,10 +306,10 @@ impl StoreWriter {
         let before = self.state.next_index().unwrap_or(0);
         self.written = Moved { before, truncations: self.truncations };
         let took = (self.clock)().saturating_duration_since(begun);
-        self.shared.counters.committed(self.changes.bytes(), took);
+        lock(&self.shared.figures).count_commit(self.changes.bytes(), took);
         self.changes.clear();
         self.changed = false;
-        self.publish();
+        lock(&self.shared.tail).vote = self.state.vote;
         Ok(())
     }
 
@@ -283,14 +332,9 @@ impl StoreWriter {
         self.mover.wait()
     }
 
-    /// Publishes the state on disk to readers.
-    fn publish(&self) {
-        lock(&self.shared.tail).vote = self.state.vote;
-    }
-
     fn measure_disk(&self) {
         let bytes = self.files.iter().filter_map(|path| Some(path.metadata().ok()?.len())).sum();
-        self.shared.counters.disk_bytes.store(bytes, Ordering::Relaxed);
+        lock(&self.shared.figures).disk_bytes = bytes;
     }
 
     /// Responds to every request with `error`, until the store is closed.

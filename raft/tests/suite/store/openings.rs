@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use convoy_raft::store::{LogStore, OpenedStore, Settings, StoreLocation};
+use convoy_raft::store::{LogStore, OpenedStore, StoreLocation, StoreSettings};
 use convoy_raft::types::Vote;
 use openraft::storage::RaftLogStorage;
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 async fn open(directory: &Path) -> OpenedStore {
     let place = StoreLocation::Directory(directory.to_owned());
     let clock = || Instant::now().into_std();
-    LogStore::open(Settings { place, clock }).await.unwrap()
+    LogStore::open(StoreSettings { place, clock }).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

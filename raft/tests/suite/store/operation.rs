@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use convoy_raft::store::{LogStore, OpenError, Settings, StoreLocation};
+use convoy_raft::store::{LogStore, OpenError, StoreLocation, StoreSettings};
 use convoy_raft::types::Entry;
 use futures_util::TryStreamExt;
 use openraft::RaftLogReader;
@@ -207,7 +207,7 @@ fn a_temporary_log_is_gone_when_it_is_closed() {
     runtime().block_on(async {
         let unusable = PathBuf::from("/dev/null/temporary");
         let place = StoreLocation::Temporary(vec![unusable, std::env::temp_dir()]);
-        let opened = LogStore::open(Settings { place, clock }).await.unwrap();
+        let opened = LogStore::open(StoreSettings { place, clock }).await.unwrap();
         let mut store = opened.store;
         append(&mut store, entries(1, 0..3, 10)).await.unwrap();
         assert!(opened.path.join("log").exists());

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use convoy_raft::Payload;
-use convoy_raft::store::{LogStore, OpenError, OpenedStore, Settings, StoreLocation};
+use convoy_raft::store::{LogStore, OpenError, OpenedStore, StoreLocation, StoreSettings};
 use convoy_raft::types::{Entry, LogId, Vote};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
@@ -24,7 +24,7 @@ pub(super) fn runtime() -> Runtime {
 }
 
 pub(super) async fn try_open(path: &Path) -> Result<OpenedStore, OpenError> {
-    LogStore::open(Settings { place: StoreLocation::Directory(path.to_owned()), clock }).await
+    LogStore::open(StoreSettings { place: StoreLocation::Directory(path.to_owned()), clock }).await
 }
 
 pub(super) async fn open(path: &Path) -> LogStore {
