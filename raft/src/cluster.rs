@@ -6,46 +6,23 @@
 //! is for the rest of the process: it proposes, serves other replicas, and reports the replica's state, without waiting
 //! for the driver.
 
-mod storage;
-
-mod log_storage;
-
 mod view;
 
 mod error;
 
 mod start;
 
-mod state;
+mod storage;
 
 mod driver;
 
-mod older_disks;
-mod probe;
-
-mod status;
-
-mod logs;
-
-mod seat;
-
 mod data_directory;
-
-mod generations;
-
-mod leader;
-
-mod leader_link;
-
-mod merger;
-
-mod time;
 
 mod serve;
 
-mod failover;
+mod merger;
 
-mod audit;
+mod leader_link;
 
 use std::{
     fmt,
@@ -60,27 +37,28 @@ use futures_util::future::BoxFuture;
 use openraft::Raft;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::state::ReplicaDriver;
-pub use self::{
-    data_directory::DataDirectoryError,
-    error::DriverError,
-    log_storage::LogStorage,
-    merger::{MergedEntry, Merger},
-    start::start,
-    state::PreparedDriver,
-    storage::{OpenedLog, Storage},
-    view::{ClusterView, ReplicaView, RoleView, SilentAddress},
-};
 use crate::{
     forming,
     identity::{Generation, ReplicaName, Seat},
     machine::{Applier, ApplyListener, PublishedMachine, StateMachine, Threads},
-    membership::{self, Application, NotAdmitted},
+    membership::{self, Application},
     network::NetworkLinks,
     peers::{Address, Peers, Resolve},
     store::StoreLocation,
-    transport::{Transport, wire::Hello},
+    transport::{
+        Transport,
+        wire::{Hello, QuestionRefused, WireAnswer},
+    },
     types::Types,
+};
+
+pub use self::{
+    data_directory::DataDirectoryError,
+    error::DriverError,
+    merger::{MergedEntry, Merger},
+    start::{LogStorage, PreparedDriver, start},
+    storage::{OpenedLog, Storage},
+    view::{ClusterView, ReplicaView, RoleView, SilentAddress},
 };
 
 /// The configuration of a replica.
@@ -188,7 +166,6 @@ pub struct Cluster {
 struct SharedCluster {
     name: ReplicaName,
     links: NetworkLinks,
-    threads: Threads,
     timing: ClusterTiming,
     commands: mpsc::Sender<DriverCommand>,
     merger: Merger,
@@ -216,23 +193,15 @@ pub(crate) struct Seated {
 enum DriverCommand {
     Probed(Box<Hello>),
     Offered(Box<forming::Offer>, oneshot::Sender<forming::OfferAnswer>),
-    Apply(Application, oneshot::Sender<Result<Seat, NotSeated>>),
+    Apply(Application, Applicant),
     /// The leader of this log lacks entries that this replica has applied.
     Forked(Generation),
     Leave,
     Stop,
 }
 
-/// Why a replica was given no seat.
-#[derive(Clone, Debug, thiserror::Error)]
-enum NotSeated {
-    #[error(transparent)]
-    NotAdmitted(#[from] NotAdmitted),
-    #[error("this replica does not lead")]
-    NotLeader,
-    #[error("{0}")]
-    Failed(String),
-}
+/// Takes the answer to a replica's application for a seat.
+type Applicant = oneshot::Sender<Result<WireAnswer, QuestionRefused>>;
 
 impl SharedCluster {
     /// The leader, and its generation.
@@ -282,14 +251,8 @@ impl Cluster {
 
     /// Stops the driver, which closes its files first.
     pub async fn stop(&self) {
-        self.send(DriverCommand::Stop).await;
-    }
-
-    /// After an error the driver has ended already.
-    async fn send(&self, command: DriverCommand) {
-        if self.shared.commands.send(command).await.is_err() {
-            tracing::debug!("the driver has ended");
-        }
+        // After an error the driver has ended already.
+        let _ended = self.shared.commands.send(DriverCommand::Stop).await;
     }
 }
 

@@ -33,11 +33,7 @@ mod facts;
 
 mod outcome;
 
-mod cluster;
-
 mod founding;
-
-mod record;
 
 mod snapshot;
 
@@ -57,12 +53,22 @@ pub mod audit;
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-pub use applier::{Applier, ApplierStartError, SnapshotFigures, Threads};
 use convoy_prefix_index::{
     BlockHash, Command, Endpoint, HashParams, HashVersion, Held, Index, IndexReader, Origin,
     Outcome, Parameters, Sequence, Stamp, Touched,
 };
-pub use engine::{SnapshotBuilder, StateMachine, snapshot_policy};
+
+use crate::{
+    batch::{
+        Batch, ClusterChange, EndpointChange, Formed, Item, SEMANTICS_KNOWN, Semantics,
+        SightedBlocks, SightingItem,
+    },
+    identity::{DiskId, Lineage, ReplicaName},
+    types::ReplicaId,
+};
+
+pub use applier::{Applier, ApplierStartError, SnapshotFigures, Threads};
+pub use engine::{StateMachine, snapshot_policy};
 pub use facts::{
     AdmittedReplica, ClusterFacts, FormedCluster, LogPosition, Membership, POOL_BYTES_MAX,
     REPLICAS_MAX,
@@ -76,11 +82,6 @@ pub use snapshot::{FrozenMachine, MachineRestore, MachineRestoreError, SNAPSHOT_
 
 pub use transfer::{
     Incoming, Outgoing, ReceiveError, SNAPSHOT_BYTES_MAX, SnapshotData, TRANSFER_CHUNK_BYTES,
-};
-
-use crate::batch::{
-    Batch, ClusterChange, EndpointChange, Item, SEMANTICS_KNOWN, Semantics, SightedBlocks,
-    SightingItem,
 };
 
 /// The index and the facts, at one position of the log.
@@ -198,6 +199,14 @@ impl Machine {
         self.joined.get(&address).copied()
     }
 
+    /// The endpoints of the pool.
+    pub fn endpoints(&self) -> impl Iterator<Item = (Endpoint, IndexedEndpoint)> {
+        self.index.endpoints().map(|(endpoint, slot, capacity_blocks)| {
+            let joined_at = self.joined_at(endpoint.address()).unwrap_or_default();
+            (endpoint, IndexedEndpoint { slot, capacity_blocks, joined_at })
+        })
+    }
+
     /// Origins that have a sequence, with the highest applied.
     pub fn origins(&self) -> impl Iterator<Item = (Origin, Sequence)> {
         self.index.origins()
@@ -206,11 +215,6 @@ impl Machine {
     /// See [`Index::release`].
     pub fn release(&mut self, slot: convoy_prefix_index::EndpointSlot) {
         self.index.release(slot);
-    }
-
-    /// The digest of everything that replicas agree on, at this position.
-    pub fn digest(&self) -> MachineDigest {
-        record::digest(self)
     }
 
     fn carry_out(&mut self, item: &Item) -> ItemOutcome {
@@ -265,12 +269,102 @@ impl Machine {
         outcome
     }
 
-    /// The endpoints of the pool.
-    pub fn endpoints(&self) -> impl Iterator<Item = (Endpoint, IndexedEndpoint)> {
-        self.index.endpoints().map(|(endpoint, slot, capacity_blocks)| {
-            let joined_at = self.joined_at(endpoint.address()).unwrap_or_default();
-            (endpoint, IndexedEndpoint { slot, capacity_blocks, joined_at })
-        })
+    fn change_cluster(&mut self, change: &ClusterChange) -> ClusterOutcome {
+        let changed = match change {
+            ClusterChange::Formed(formed) => self.form(formed),
+            ClusterChange::ReplicaAdmitted { name, disk } => self.admit(name, *disk),
+            &ClusterChange::ReplicaRemoved { id } => self.remove_replica(id),
+            &ClusterChange::SizeDeclared { replicas } => self.cluster_mut().map(|cluster| {
+                cluster.declared_size = replicas;
+                ClusterOutcome::SizeDeclared
+            }),
+            &ClusterChange::BoundChanged { memberships_max } => {
+                let hash = self.index.parameters().hash.clone();
+                let parameters = Parameters { hash, memberships_max };
+                self.index.apply(&Command::ParametersChanged(parameters));
+                Ok(ClusterOutcome::BoundChanged)
+            }
+            &ClusterChange::OriginRetired { origin } => {
+                self.index.apply(&Command::OriginRetired { origin });
+                Ok(ClusterOutcome::OriginRetired { origin })
+            }
+            &ClusterChange::Activated { semantics } => self.activate(semantics),
+        };
+        changed.unwrap_or_else(ClusterOutcome::Refused)
+    }
+
+    fn cluster_mut(&mut self) -> Result<&mut FormedCluster, ClusterRefusal> {
+        self.facts.cluster.as_mut().ok_or(ClusterRefusal::NotFormed)
+    }
+
+    fn form(&mut self, formed: &Formed) -> Result<ClusterOutcome, ClusterRefusal> {
+        if self.facts.cluster.is_some() {
+            return Err(ClusterRefusal::AlreadyFormed);
+        }
+        let bytes = formed.pool.len();
+        if POOL_BYTES_MAX < bytes {
+            return Err(ClusterRefusal::PoolLength { bytes });
+        }
+        let Formed { hash, memberships_max, .. } = formed.clone();
+        self.index.apply(&Command::ParametersChanged(Parameters { hash, memberships_max }));
+        self.facts.cluster = Some(FormedCluster {
+            id: formed.cluster,
+            pool: formed.pool.clone(),
+            declared_size: formed.declared_size,
+            generation: formed.generation,
+            lineage: Lineage::default(),
+        });
+        self.facts.semantics = formed.semantics.max(self.facts.semantics);
+        Ok(ClusterOutcome::Formed)
+    }
+
+    fn admit(
+        &mut self,
+        name: &ReplicaName,
+        disk: DiskId,
+    ) -> Result<ClusterOutcome, ClusterRefusal> {
+        self.cluster_mut()?;
+        let name = name.clone();
+        let known = self.facts.replicas.iter().find(|(_, known)| known.name == name);
+        let replaces = match known.map(|(&id, known)| (id, known.disk)) {
+            Some((id, known)) if known == disk => {
+                return Ok(ClusterOutcome::ReplicaAdmitted { name, disk, id, replaces: None });
+            }
+            Some((id, _)) => Some(id),
+            None if REPLICAS_MAX <= self.facts.replicas.len() => {
+                return Err(ClusterRefusal::TooManyReplicas);
+            }
+            None => None,
+        };
+        let id = self.fresh_id();
+        if id == self.facts.highest_id {
+            return Err(ClusterRefusal::NoIdLeft);
+        }
+        if let Some(old) = replaces {
+            self.facts.replicas.remove(&old);
+        }
+        self.facts.highest_id = id;
+        self.facts.replicas.insert(id, AdmittedReplica { name: name.clone(), disk });
+        Ok(ClusterOutcome::ReplicaAdmitted { name, disk, id, replaces })
+    }
+
+    fn remove_replica(&mut self, id: ReplicaId) -> Result<ClusterOutcome, ClusterRefusal> {
+        if self.facts.membership.names.contains_key(&id) {
+            return Err(ClusterRefusal::StillMember { id });
+        }
+        let removed = self.facts.replicas.remove(&id);
+        removed
+            .map(|_| ClusterOutcome::ReplicaRemoved { id })
+            .ok_or(ClusterRefusal::UnknownReplica { id })
+    }
+
+    fn activate(&mut self, semantics: Semantics) -> Result<ClusterOutcome, ClusterRefusal> {
+        let active = self.facts.semantics;
+        if semantics <= active {
+            return Err(ClusterRefusal::OlderSemantics { active });
+        }
+        self.facts.semantics = semantics;
+        Ok(ClusterOutcome::Activated { semantics })
     }
 }
 

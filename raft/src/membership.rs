@@ -117,7 +117,7 @@ pub enum MembershipStep {
 }
 
 /// The next step towards the right voters, if there is one.
-pub fn next(facts: &MembershipFacts, limits: &MembershipTimeouts) -> Option<MembershipStep> {
+pub fn next(facts: &MembershipFacts, timeouts: &MembershipTimeouts) -> Option<MembershipStep> {
     match &facts.change {
         MembershipChange::Done => {}
         MembershipChange::UnderWay => return None,
@@ -128,14 +128,14 @@ pub fn next(facts: &MembershipFacts, limits: &MembershipTimeouts) -> Option<Memb
         return facts.hand_over();
     }
     let voters = facts.ids(|_, member| member.role == MemberRole::Voter);
-    let target = facts.target(limits, &voters);
+    let target = facts.target(timeouts, &voters);
     if target != voters {
         return Some(MembershipStep::Vote(target));
     }
     let removed = facts.ids(|id, member| {
         member.role == MemberRole::Learner
             && id != facts.me
-            && (facts.is_replaced(id, member) || member.is_silent_for(limits.long_gone))
+            && (facts.is_replaced(id, member) || member.is_silent_for(timeouts.long_gone))
     });
     (!removed.is_empty()).then_some(MembershipStep::Remove(removed))
 }
@@ -164,7 +164,7 @@ impl MembershipFacts {
 
     fn target(
         &self,
-        limits: &MembershipTimeouts,
+        timeouts: &MembershipTimeouts,
         voters: &BTreeSet<ReplicaId>,
     ) -> BTreeSet<ReplicaId> {
         let eligible = self.ids(|id, member| self.is_eligible(id, member));
@@ -176,12 +176,12 @@ impl MembershipFacts {
         // A replacement one for one needs no wait.
         let replaces = standing.len() <= count
             && !standing.is_subset(&eligible)
-            && standing.difference(&eligible).all(|id| self.is_given_up(*id, limits));
+            && standing.difference(&eligible).all(|id| self.is_given_up(*id, timeouts));
         let expected_for = match count {
             // The silent one's vote is as good as none, and it may come back when another one is lost.
             1 | 2 if needs_two => Duration::MAX,
-            1 => limits.long_gone,
-            _ => limits.replace,
+            1 => timeouts.long_gone,
+            _ => timeouts.replace,
         };
         if grows || replaces || !self.is_any_expected(expected_for) {
             return self.choose(count, &eligible, voters);
@@ -194,8 +194,8 @@ impl MembershipFacts {
         if is_quorum { standing } else { self.choose(count, &eligible, voters) }
     }
 
-    fn is_given_up(&self, id: ReplicaId, limits: &MembershipTimeouts) -> bool {
-        self.members.get(&id).is_none_or(|member| member.is_silent_for(limits.replace))
+    fn is_given_up(&self, id: ReplicaId, timeouts: &MembershipTimeouts) -> bool {
+        self.members.get(&id).is_none_or(|member| member.is_silent_for(timeouts.replace))
     }
 
     /// Whether a member that is away may return.
@@ -256,10 +256,10 @@ impl MembershipStep {
 }
 
 impl MemberRecord {
-    fn is_silent_for(&self, limit: Duration) -> bool {
+    fn is_silent_for(&self, time: Duration) -> bool {
         match self.presence {
             Presence::Live => false,
-            Presence::Silent(silent) => limit <= silent,
+            Presence::Silent(silent) => time <= silent,
         }
     }
 }

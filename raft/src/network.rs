@@ -1,14 +1,12 @@
-//! openraft's network traits, over a [`Transport`](crate::transport::Transport).
+//! openraft's network traits, over a [`Transport`].
 //!
-//! The log knows names, and the [`AddressBook`](crate::peers::AddressBook) their addresses. Every message names the
+//! The log knows names, and the [`AddressBook`] their addresses. Every message names the
 //! seat and the log that it is for, and the receiver refuses others: a name may have moved to another disk meanwhile.
-
-mod links;
 
 use std::{
     future::Future,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -32,25 +30,83 @@ use openraft::{
     },
 };
 
-pub(crate) use self::links::{NetworkLinks, refused, unexpected};
 use crate::{
     identity::{Generation, ReplicaName},
     machine::{SnapshotData, Threads},
+    panics::lock,
+    peers::AddressBook,
     transport::{
-        CALL_BYTES_MAX, Destination, FRAME_BYTES_MAX, Frames, Lane, LinkError,
+        CALL_BYTES_MAX, Destination, FRAME_BYTES_MAX, Frames, Lane, LinkError, Transport,
         wire::{
-            EntriesAnswer, EntriesFrame, SeatTarget, SnapshotAnswer, SnapshotFrame, WireAnswer,
-            WireError, WireQuestion, decode, encode,
+            EntriesAnswer, EntriesFrame, QuestionRefused, SeatTarget, SnapshotAnswer,
+            SnapshotFrame, WireAnswer, WireError, WireQuestion, decode, encode,
         },
     },
     types::{Replica, ReplicaId, Types, Vote},
 };
 
+/// Sends requests to replicas by name.
+#[derive(Clone, Debug)]
+pub(crate) struct NetworkLinks {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) book: Arc<Mutex<AddressBook>>,
+    pub(crate) threads: Threads,
+}
+
+impl NetworkLinks {
+    pub(crate) fn book(&self) -> MutexGuard<'_, AddressBook> {
+        lock(&self.book)
+    }
+
+    /// The current address of `name`.
+    pub(crate) fn destination(&self, name: &ReplicaName) -> Result<Destination, LinkError> {
+        let address = self.book().address_of(name).cloned();
+        let address = address.ok_or_else(|| LinkError::NoAddress(name.clone()))?;
+        Ok(Destination { address, name: Some(name.clone()) })
+    }
+
+    /// Sends a request, and decodes the response.
+    pub(crate) async fn ask(
+        &self,
+        to: Destination,
+        question: &WireQuestion,
+        timeout: Duration,
+    ) -> Result<WireAnswer, LinkError> {
+        let bytes = encode(question, bytes_max_of(question))?;
+        let answer = self.transport.call(&to, bytes, timeout).await?;
+        let answer = decode(&answer, CALL_BYTES_MAX)?;
+        if let WireAnswer::Refused(why) = &answer { Err(refused(&to, why)) } else { Ok(answer) }
+    }
+}
+
+/// A heartbeat may carry entries.
+fn bytes_max_of(question: &WireQuestion) -> usize {
+    match question {
+        WireQuestion::Entries { .. } => FRAME_BYTES_MAX,
+        WireQuestion::Hello(_)
+        | WireQuestion::Offer(_)
+        | WireQuestion::Apply { .. }
+        | WireQuestion::Vote { .. }
+        | WireQuestion::PreVote { .. }
+        | WireQuestion::TransferLeader { .. }
+        | WireQuestion::Held => CALL_BYTES_MAX,
+    }
+}
+
+pub(crate) fn refused(to: &Destination, why: &QuestionRefused) -> LinkError {
+    let to = to.name.as_ref().map_or_else(|| to.address.to_string(), ToString::to_string);
+    LinkError::Refused { to, why: why.to_string() }
+}
+
+pub(crate) fn unexpected(expected: &'static str) -> LinkError {
+    WireError::Unexpected { found: "different message", expected }.into()
+}
+
 /// Creates clients for the log of one generation.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
-    links: NetworkLinks,
-    generation: Generation,
+    pub(crate) links: NetworkLinks,
+    pub(crate) generation: Generation,
 }
 
 /// The client of one seat of the log.
@@ -60,12 +116,6 @@ pub(crate) struct SeatClient {
     to: SeatTarget,
     /// `None` if the name in the log is invalid.
     name: Option<ReplicaName>,
-}
-
-impl Network {
-    pub(crate) fn new(links: NetworkLinks, generation: Generation) -> Self {
-        Self { links, generation }
-    }
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -94,25 +144,36 @@ impl SeatClient {
         answered.map_err(|fault| rpc_error(&fault))
     }
 
+    async fn ask_for_vote(
+        &self,
+        question: WireQuestion,
+        option: &RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let WireAnswer::Vote(response) = self.ask(question, option).await? else {
+            return Err(rpc_error(&unexpected("vote")));
+        };
+        Ok(response)
+    }
+
     /// Sends all chunks and waits for the response.
     async fn send_snapshot(
-        links: NetworkLinks,
-        to: Destination,
+        &self,
+        to: &Destination,
         head: SnapshotFrame,
         snapshot: SnapshotData,
     ) -> Result<SnapshotResponse<Types>, LinkError> {
         let fault = Arc::new(Mutex::new(None));
-        let frames = snapshot_frames(head, &snapshot, links.threads, Arc::clone(&fault));
-        let mut answers = links.transport.stream(&to, Lane::Snapshot, frames).await?;
+        let frames = snapshot_frames(head, &snapshot, self.links.threads, Arc::clone(&fault));
+        let mut answers = self.links.transport.stream(to, Lane::Snapshot, frames).await?;
         let answer = answers.next().await;
-        let fault = fault.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let fault = lock(&fault).take();
         if let Some(why) = fault {
             let to = to.address.to_string();
             return Err(LinkError::Unreachable { to, why });
         }
         match decode(&answer.ok_or(LinkError::Closed)??, CALL_BYTES_MAX)? {
             SnapshotAnswer::Installed(response) => Ok(response),
-            SnapshotAnswer::Refused(why) => Err(refused(&to, &why)),
+            SnapshotAnswer::Refused(why) => Err(refused(to, &why)),
         }
     }
 }
@@ -167,11 +228,7 @@ impl RaftNetworkV2<Types> for SeatClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let answer = self.ask(WireQuestion::Vote { to: self.to, request }, &option).await?;
-        let WireAnswer::Vote(response) = answer else {
-            return Err(rpc_error(&unexpected("vote")));
-        };
-        Ok(response)
+        self.ask_for_vote(WireQuestion::Vote { to: self.to, request }, &option).await
     }
 
     async fn pre_vote(
@@ -179,11 +236,7 @@ impl RaftNetworkV2<Types> for SeatClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let answer = self.ask(WireQuestion::PreVote { to: self.to, request }, &option).await?;
-        let WireAnswer::Vote(response) = answer else {
-            return Err(rpc_error(&unexpected("vote")));
-        };
-        Ok(response)
+        self.ask_for_vote(WireQuestion::PreVote { to: self.to, request }, &option).await
     }
 
     async fn full_snapshot(
@@ -195,7 +248,7 @@ impl RaftNetworkV2<Types> for SeatClient {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let head = SnapshotFrame::To { to: self.to, vote };
         let to = self.destination().map_err(|fault| Unreachable::new(&fault))?;
-        let sending = Self::send_snapshot(self.links.clone(), to.clone(), head, snapshot.snapshot);
+        let sending = self.send_snapshot(&to, head, snapshot.snapshot);
         let timeout = option.soft_ttl();
         let sending = tokio::time::timeout(timeout, sending);
         pin_mut!(sending, cancel);
@@ -308,8 +361,7 @@ fn snapshot_frames(
                 }
                 Ok((_, Ok(None))) => Some((SnapshotFrame::End, None)),
                 Ok((_, Err(error))) | Err(error) => {
-                    let mut fault = fault.lock().unwrap_or_else(PoisonError::into_inner);
-                    *fault = Some(format!("cannot read the snapshot: {error}"));
+                    *lock(&fault) = Some(format!("cannot read the snapshot: {error}"));
                     None
                 }
             }

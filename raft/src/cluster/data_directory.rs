@@ -6,7 +6,7 @@
 //! whole.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, OpenOptions},
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
@@ -17,6 +17,8 @@ use bincode::Options as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
+    binary::options,
+    disk::{if_present, list, replace_directory, sync_directory},
     forming::FormingRecord,
     identity::{ReplicaName, Seat},
     store::{OpenError, StoreLocation, home},
@@ -42,7 +44,7 @@ const FORMAT: u16 = 1;
 /// Magic, format, checksum.
 const HEAD_BYTES: usize = 14;
 /// A record is a few hundred bytes; names and lineage bound it.
-const RECORD_BYTES_MAX: u64 = 16 * 1024;
+const RECORD_BYTES_MAX: usize = 16 * 1024;
 
 /// A replica's data directory. It is locked until the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -99,11 +101,7 @@ impl DataDirectory {
     /// The record, unless the directory is empty.
     pub(super) fn load(&self) -> Result<Option<FormingRecord>, DataDirectoryError> {
         let path = self.path.join(RECORD);
-        match fs::read(&path) {
-            Ok(bytes) => decode(&path, &bytes).map(Some),
-            Err(fault) if fault.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(io_error("read", &path, source)),
-        }
+        read(&path)?.map(|bytes| decode(&path, &bytes)).transpose()
     }
 
     /// The record, unless the directory is empty. A damaged one is set aside: the replica then joins afresh, under
@@ -136,13 +134,8 @@ impl DataDirectory {
         &self,
         name: &ReplicaName,
     ) -> Result<Option<String>, DataDirectoryError> {
-        let path = self.path.join(NAME);
-        match fs::read(&path) {
-            Ok(owner) if owner == name.as_str().as_bytes() => Ok(None),
-            Ok(owner) => Ok(Some(String::from_utf8_lossy(&owner).into_owned())),
-            Err(fault) if fault.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(io_error("read", &path, source)),
-        }
+        let owner = read(&self.path.join(NAME))?.filter(|owner| owner != name.as_str().as_bytes());
+        Ok(owner.map(|owner| String::from_utf8_lossy(&owner).into_owned()))
     }
 
     /// Assigns the directory to `name`.
@@ -156,16 +149,17 @@ impl DataDirectory {
 
     /// Whether the directory has the store of a seat. False if it cannot be read.
     fn holds_seats(&self) -> bool {
-        let Ok(entries) = fs::read_dir(&self.path) else { return false };
-        entries.flatten().any(|entry| is_seat(&entry))
+        list(&self.path, SEATS).is_ok_and(|seats| !seats.is_empty())
     }
 
     /// Durable when it returns.
     pub(super) fn save(&self, record: &FormingRecord) -> Result<(), DataDirectoryError> {
         let path = self.path.join(RECORD);
-        let body = options().serialize(record).map_err(|fault| DataDirectoryError::Damaged {
-            path: path.clone(),
-            what: format!("the record cannot be written: {fault}"),
+        let body = options(RECORD_BYTES_MAX).serialize(record).map_err(|fault| {
+            DataDirectoryError::Damaged {
+                path: path.clone(),
+                what: format!("the record cannot be written: {fault}"),
+            }
         })?;
         self.replace(&path, &framed(FORMAT, &body))
     }
@@ -180,7 +174,7 @@ impl DataDirectory {
             file.write_all(bytes)?;
             file.sync_all()?;
             fs::rename(&unfinished, path)?;
-            File::open(&self.path)?.sync_all()
+            sync_directory(&self.path)
         })();
         written.map_err(|source| io_error("write", path, source))
     }
@@ -214,47 +208,26 @@ impl DataDirectory {
         Ok(kept)
     }
 
-    /// Moves a log that was set aside out of a seat's store, so that it outlives it.
-    fn keep_aside_log(&self, seat: &Path) -> io::Result<()> {
-        let logs = match fs::read_dir(seat.join(LOG)) {
-            Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Ok(()),
-            logs => logs?.collect::<io::Result<Vec<_>>>()?,
-        };
-        let is_aside =
-            |entry: &&fs::DirEntry| entry.file_name().to_string_lossy().starts_with(home::DAMAGED);
-        if let Some(log) = logs.iter().find(is_aside) {
-            let kept = self.path.join(ASIDE_LOG);
-            match fs::remove_dir_all(&kept) {
-                Err(fault) if fault.kind() != io::ErrorKind::NotFound => return Err(fault),
-                Ok(()) | Err(_) => fs::rename(log.path(), &kept)?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the stores of all other seats.
+    /// Removes the stores of all other seats. A log that was set aside in one of them is kept.
     pub(super) fn remove_others(&self, kept: &[PathBuf]) -> io::Result<()> {
-        // An abandoned attempt may still be running, and must not see newer directories.
-        let there = fs::read_dir(&self.path)?.collect::<io::Result<Vec<_>>>()?;
-        for entry in there.iter().filter(|entry| is_seat(entry) && !kept.contains(&entry.path())) {
-            self.keep_aside_log(&entry.path())?;
-            fs::remove_dir_all(entry.path())?;
+        // Listed first: an abandoned attempt may still be running, and must not see newer directories.
+        for seat in list(&self.path, SEATS)?.iter().filter(|seat| !kept.contains(seat)) {
+            for log in if_present(list(&seat.join(LOG), home::DAMAGED))?.unwrap_or_default() {
+                replace_directory(&log, &self.path.join(ASIDE_LOG))?;
+            }
+            fs::remove_dir_all(seat)?;
         }
         Ok(())
     }
 }
 
-fn is_seat(entry: &fs::DirEntry) -> bool {
-    entry.file_name().to_string_lossy().starts_with(SEATS)
+/// The content of a file, if it exists.
+fn read(path: &Path) -> Result<Option<Vec<u8>>, DataDirectoryError> {
+    if_present(fs::read(path)).map_err(|source| io_error("read", path, source))
 }
 
 fn framed(format: u16, body: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len());
-    bytes.extend(MAGIC);
-    bytes.extend(format.to_le_bytes());
-    bytes.extend(checksum(format, body).to_le_bytes());
-    bytes.extend(body);
-    bytes
+    [&MAGIC[..], &format.to_le_bytes(), &checksum(format, body).to_le_bytes(), body].concat()
 }
 
 /// Covers the format, too, so that a damaged record is not mistaken for a newer version's.
@@ -279,16 +252,12 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<FormingRecord, DataDirectoryError
     if format != FORMAT {
         return Err(DataDirectoryError::Format { path: path.into(), found: format });
     }
-    let record = options().deserialize(body);
+    let record = options(RECORD_BYTES_MAX).deserialize(body);
     record.map_err(|fault| damaged(&fault.to_string()))
 }
 
 fn io_error(doing: &'static str, path: &Path, source: io::Error) -> DataDirectoryError {
     DataDirectoryError::Io { doing, path: path.to_owned(), source }
-}
-
-fn options() -> impl bincode::Options {
-    bincode::DefaultOptions::new().with_fixint_encoding().with_limit(RECORD_BYTES_MAX)
 }
 
 #[cfg(test)]

@@ -5,39 +5,249 @@
 //! Publishes: the state that the handle reports and serves.
 //! Restarts: from the data directory.
 
-use std::{future::pending, sync::Arc, time::Duration};
+mod status;
 
-use futures_util::{FutureExt, StreamExt, future::BoxFuture};
-use tokio::time::{MissedTickBehavior, interval};
+mod logs;
+
+mod generations;
+
+mod leader;
+
+mod failover;
+
+mod older_disks;
+
+mod audit;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    future::pending,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
+use openraft::Raft;
+use tokio::{
+    sync::mpsc,
+    time::{MissedTickBehavior, interval},
+};
 
 use super::{
-    DriverCommand, DriverError, ReplicaDriver, SilentAddress, Storage, leader_link,
-    state::{PeerReport, ProbeOutcome},
+    Config, DriverCommand, DriverError, Proposal, SharedCluster, SilentAddress, Storage,
+    data_directory::DataDirectory, leader_link,
 };
 use crate::{
-    forming::{DiskState, Effects, FormingEvent, LongWork, Offer, OfferAnswer, StatusRefused},
-    identity::ReplicaName,
-    peers::Address,
-    transport::wire::{self, Hello, WireQuestion},
+    batch::Batch,
+    forming::{
+        DiskState, Effects, Forming, FormingEvent, HeldState, LongWork, Offer, OfferAnswer,
+        StatusRefused,
+    },
+    identity::{DiskId, ReplicaName, Seat},
+    machine::{Applier, PublishedMachine, StateMachine, audit::Audit},
+    membership::{Contacts, NotAdmitted},
+    network::unexpected,
+    peers::{Address, Peers},
+    transport::{
+        Destination, LinkError,
+        wire::{Hello, WireAnswer, WireQuestion},
+    },
+    types::Types,
 };
 
-/// Between two rounds of probes, for up to [`FAST_PROBES_MAX`](super::state::FAST_PROBES_MAX).
+/// Between two rounds of probes, for up to [`FAST_PROBES_MAX`].
 const FAST_PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A replica that has just started, or just lost its leader, probes the others more often for this time.
+const FAST_PROBES_MAX: Duration = Duration::from_secs(15);
+
+/// Makes the decisions of a replica.
+pub(super) struct ReplicaDriver<S: Storage> {
+    config: Config,
+    storage: S,
+    shared: Arc<SharedCluster>,
+    forming: Forming,
+    home: DataDirectory,
+    engine: Arc<openraft::Config>,
+    commands: mpsc::Receiver<DriverCommand>,
+    started: Instant,
+    /// The log of the current seat.
+    current: Option<OpenSeat<S::Log>>,
+    /// An older log, whose machine picks read until the newer one has its state.
+    previous: Option<OpenSeat<S::Log>>,
+    /// Replicas that responded in the last round, or sent a probe since.
+    peers: BTreeMap<ReplicaName, PeerReport>,
+    leadership: Option<Leadership>,
+    /// Lasts while no replica leads.
+    election: Option<tracing::Span>,
+    /// Batches that this replica had not applied of the old log when it formed the new generation.
+    tail: Vec<Batch>,
+    /// The index that has to be applied for this replica to be ready.
+    ready_at: Option<u64>,
+    offers: FuturesUnordered<BoxFuture<'static, (ReplicaName, Option<OfferAnswer>)>>,
+    work: Option<BoxFuture<'static, WorkDone>>,
+    /// A change of the membership, or of the log's facts, in progress.
+    change: Option<BoxFuture<'static, ()>>,
+    admissions: FuturesUnordered<BoxFuture<'static, ()>>,
+    pending: VecDeque<FormingEvent>,
+    logged_refusals: BTreeMap<ReplicaName, StatusRefused>,
+    /// Those of the last round.
+    refusals: Vec<StatusRefused>,
+    /// Replicas that left and have not come back. They are not missed.
+    departed: BTreeSet<ReplicaName>,
+    /// Configured addresses that led to no other replica in the last round.
+    silent: Vec<SilentAddress>,
+    /// Why this replica failed to join the last time.
+    join_failure: Option<String>,
+    audit: Audit,
+    /// This replica leads, and its machine differs from the others'.
+    diverged: bool,
+    /// The log is the one that was found at the start, and no other voter would notice if that is an older copy.
+    may_be_outdated: bool,
+    /// The last term whose leader was found to be gone.
+    gone_leader_term: Option<u64>,
+    fast_probes_until: Duration,
+    probed_since: Duration,
+    /// When this replica was asked to leave.
+    leaving_since: Option<Duration>,
+}
+
+#[derive(Clone, Debug)]
+struct PeerReport {
+    hello: Hello,
+    at: Duration,
+    /// The address where it responded; `None` if it sent the probe.
+    address: Option<Address>,
+    /// Its state, if it is of another cluster.
+    held: Option<HeldState>,
+}
+
+/// The outcome of a round of probes.
+#[derive(Debug, Default)]
+struct ProbeOutcome {
+    /// The replicas that responded, their addresses, and the state of those that are of other clusters.
+    responses: Vec<(Address, Hello, Option<HeldState>)>,
+    /// Addresses where no process listens.
+    vacant: BTreeSet<Address>,
+    /// Configured addresses without a response.
+    silent: Vec<SilentAddress>,
+}
+
+/// The outcome of longer work.
+struct WorkDone {
+    event: FormingEvent,
+    tail: Vec<Batch>,
+    /// Why a replica has not joined. It retries at once, and logs each reason once.
+    join_failure: Option<String>,
+}
+
+impl From<FormingEvent> for WorkDone {
+    fn from(event: FormingEvent) -> Self {
+        Self { event, tail: Vec::new(), join_failure: None }
+    }
+}
+
+/// A seat's log and machine.
+struct OpenSeat<L> {
+    seat: Seat,
+    directory: PathBuf,
+    log: L,
+    applier: Applier,
+    /// `None` while this replica takes no part.
+    raft: Option<Raft<Types, StateMachine>>,
+}
+
+impl<L> OpenSeat<L> {
+    fn published(&self) -> Arc<PublishedMachine> {
+        self.applier.reading().load_full()
+    }
+}
+
+/// What a leader knows beside the log, during one term.
+#[derive(Debug)]
+struct Leadership {
+    term: u64,
+    contacts: Contacts,
+    /// The replica that was refused a seat last, and why.
+    refused: Option<(ReplicaName, NotAdmitted)>,
+}
+
 impl<S: Storage> ReplicaDriver<S> {
+    pub(super) fn new(
+        config: Config,
+        storage: S,
+        shared: Arc<SharedCluster>,
+        forming: Forming,
+        home: DataDirectory,
+        engine: Arc<openraft::Config>,
+        commands: mpsc::Receiver<DriverCommand>,
+    ) -> Self {
+        let started = (config.clock)();
+        Self {
+            config,
+            storage,
+            shared,
+            forming,
+            home,
+            engine,
+            commands,
+            started,
+            current: None,
+            previous: None,
+            peers: BTreeMap::new(),
+            leadership: None,
+            election: None,
+            tail: Vec::new(),
+            ready_at: None,
+            offers: FuturesUnordered::new(),
+            work: None,
+            change: None,
+            admissions: FuturesUnordered::new(),
+            pending: VecDeque::new(),
+            logged_refusals: BTreeMap::new(),
+            refusals: Vec::new(),
+            departed: BTreeSet::new(),
+            silent: Vec::new(),
+            join_failure: None,
+            audit: Audit::default(),
+            diverged: false,
+            may_be_outdated: true,
+            gone_leader_term: None,
+            fast_probes_until: FAST_PROBES_MAX,
+            probed_since: Duration::ZERO,
+            leaving_since: None,
+        }
+    }
+
+    /// The time since the start.
+    fn now(&self) -> Duration {
+        (self.config.clock)().saturating_duration_since(self.started)
+    }
+
+    fn disk(&self) -> DiskId {
+        self.forming.record().disk
+    }
+
     /// Runs until it is stopped, or fails.
-    pub(super) async fn run(mut self) -> Result<(), DriverError> {
-        let ended = self.decide().await;
+    pub(super) async fn run(
+        mut self,
+        proposed: mpsc::Receiver<Proposal>,
+    ) -> Result<(), DriverError> {
+        let ended = self.decide(proposed).await;
         self.close().await;
         ended
     }
 
-    async fn decide(&mut self) -> Result<(), DriverError> {
+    async fn decide(&mut self, proposed: mpsc::Receiver<Proposal>) -> Result<(), DriverError> {
         if let DiskState::Left(seat) = self.forming.record().standing.clone() {
             self.hold(&seat).await?;
         }
         self.step(FormingEvent::Started).await?;
-        let Some(proposed) = self.proposed.take() else { return Ok(()) };
         let mut forwarding =
             leader_link::forward(Arc::clone(&self.shared), proposed).boxed().fuse();
         let mut rounds = interval(self.config.timing.round);
@@ -104,14 +314,14 @@ impl<S: Storage> ReplicaDriver<S> {
         for (address, hello, held) in outcome.responses {
             if hello.status.disk == disk {
                 self.is_listed_as(&address).await?;
-                self.shared.book().heard_self(now, address);
+                self.shared.links.book().heard_self(now, address);
                 continue;
             }
             let name = hello.status.name.clone();
             if let Some(why) = self.is_known_elsewhere(&hello, &address) {
                 self.silent.push(SilentAddress { address: address.clone(), why });
             }
-            self.shared.book().heard(now, name.clone(), address.clone());
+            self.shared.links.book().heard(now, name.clone(), address.clone());
             let report = PeerReport { hello, at: now, address: Some(address), held };
             self.peers.insert(name, report);
         }
@@ -119,9 +329,7 @@ impl<S: Storage> ReplicaDriver<S> {
         self.replace_gone_leader(&outcome.vacant).await?;
         let statuses = self.peers.values().map(|peer| peer.hello.status.clone()).collect();
         self.refusals.clear();
-        let declared = self.config.declared;
-        let is_agreed = self.peers.values().all(|peer| peer.hello.configured == declared);
-        self.step(FormingEvent::Configured(is_agreed.then_some(declared))).await?;
+        self.step(FormingEvent::Configured(self.agreed_size())).await?;
         let others = self.peers.values().filter_map(|peer| peer.held).collect();
         self.step(FormingEvent::Held { own: self.shared.held_state(), others }).await?;
         self.step(FormingEvent::Seen(statuses)).await?;
@@ -134,9 +342,15 @@ impl<S: Storage> ReplicaDriver<S> {
         Ok(())
     }
 
+    /// The number of replicas that this one and all visible ones are started with, if it is the same.
+    fn agreed_size(&self) -> Option<u16> {
+        let ours = self.config.declared;
+        self.peers.values().all(|peer| peer.hello.configured == ours).then_some(ours)
+    }
+
     /// This replica was reached at `address`. If it was not recognised in the list of peers, it is there after all.
     async fn is_listed_as(&mut self, address: &Address) -> Result<(), DriverError> {
-        if !self.config.adds_own || !self.shared.book().is_named(address) {
+        if !self.config.adds_own || !self.shared.links.book().is_named(address) {
             return Ok(());
         }
         (self.config.adds_own, self.config.declared) = (false, self.config.declared - 1);
@@ -146,12 +360,12 @@ impl<S: Storage> ReplicaDriver<S> {
         Ok(())
     }
 
-    /// Why a configured address leads to no other replica than another one does, if so.
+    /// Says so if `address` leads to the same replica as another configured address.
     fn is_known_elsewhere(&self, hello: &Hello, address: &Address) -> Option<String> {
         let name = &hello.status.name;
         let known = self.peers.get(name)?;
         let other = known.address.as_ref()?;
-        let book = self.shared.book();
+        let book = self.shared.links.book();
         let is_same = known.hello.status.disk == hello.status.disk;
         (is_same && book.is_named(address) && book.is_named(other))
             .then(|| format!("{name} answers there, and at {other}"))
@@ -162,7 +376,7 @@ impl<S: Storage> ReplicaDriver<S> {
             DriverCommand::Probed(hello) => {
                 let (now, name) = (self.now(), hello.status.name.clone());
                 if hello.status.disk != self.disk() {
-                    self.shared.book().reported(now, name.clone(), hello.advertised.clone());
+                    self.shared.links.book().reported(now, name.clone(), hello.advertised.clone());
                     let held = self.peers.get(&name).and_then(|peer| peer.held);
                     let report = PeerReport { hello: *hello, at: now, address: None, held };
                     self.peers.insert(name, report);
@@ -187,10 +401,7 @@ impl<S: Storage> ReplicaDriver<S> {
     }
 
     /// Passes an event to the core, and carries out its effects.
-    pub(super) async fn step(
-        &mut self,
-        event: FormingEvent,
-    ) -> Result<Option<OfferAnswer>, DriverError> {
+    async fn step(&mut self, event: FormingEvent) -> Result<Option<OfferAnswer>, DriverError> {
         let effects = self.forming.step(self.now(), event);
         let answer = self.carry_out(effects).await?;
         while let Some(event) = self.pending.pop_front() {
@@ -244,12 +455,11 @@ impl<S: Storage> ReplicaDriver<S> {
         let timeout = self.config.forming.answers;
         async move {
             let question = WireQuestion::Offer(Box::new(offer));
-            let response = match shared.links.destination(&name) {
-                Ok(to) => shared.links.ask(to, &question, timeout).await,
-                Err(fault) => Err(fault),
+            let asking = async {
+                shared.links.ask(shared.links.destination(&name)?, &question, timeout).await
             };
-            let answer = match response {
-                Ok(wire::WireAnswer::Offer(answer)) => Some(answer),
+            let answer = match asking.await {
+                Ok(WireAnswer::Offer(answer)) => Some(answer),
                 Ok(_) => None,
                 Err(fault) => {
                     tracing::debug!(%name, %fault, "no response to an offer");
@@ -270,6 +480,82 @@ impl<S: Storage> ReplicaDriver<S> {
                 if self.logged_refusals.len() < crate::peers::ADDRESSES_MAX {
                     self.logged_refusals.insert(why.name().clone(), why);
                 }
+            }
+        }
+    }
+
+    /// A round of probes: every known address, all at once.
+    fn probe_peers(&self) -> BoxFuture<'static, ProbeOutcome> {
+        let (shared, now) = (Arc::clone(&self.shared), self.now());
+        let resolve = Arc::clone(&self.config.resolve);
+        let name = match &self.config.peers {
+            Some(Peers::Named(name)) => Some(name.clone()),
+            Some(Peers::Listed(_)) | None => None,
+        };
+        async move {
+            let timeout = shared.timing.answer;
+            if let Some(name) = name {
+                let resolved = tokio::time::timeout(timeout, resolve.resolve(&name)).await;
+                match resolved {
+                    Ok(Ok(addresses)) => shared.links.book().resolved(addresses),
+                    Ok(Err(fault)) => tracing::debug!(%name, %fault, "cannot resolve the peers"),
+                    Err(_) => tracing::debug!(%name, "cannot resolve the peers in time"),
+                }
+            }
+            let addresses = shared.links.book().to_probe(now);
+            let probes = addresses.into_iter().map(|address| shared.probe(address, timeout));
+            let mut outcome = ProbeOutcome::default();
+            for (address, answer) in join_all(probes).await {
+                let fault = match answer {
+                    Ok((hello, held)) => {
+                        outcome.responses.push((address, hello, held));
+                        continue;
+                    }
+                    Err(fault) => fault,
+                };
+                tracing::trace!(%address, %fault, "no response to a probe");
+                if shared.links.book().is_named(&address) {
+                    let (address, why) = (address.clone(), fault.reason());
+                    outcome.silent.push(SilentAddress { address, why });
+                }
+                if let LinkError::Vacant { .. } = fault {
+                    outcome.vacant.insert(address);
+                }
+            }
+            outcome
+        }
+        .boxed()
+    }
+}
+
+impl SharedCluster {
+    /// Asks the replica at `address` for its status, and for its state if it is of another cluster.
+    async fn probe(
+        &self,
+        address: Address,
+        timeout: Duration,
+    ) -> (Address, Result<(Hello, Option<HeldState>), LinkError>) {
+        let question = WireQuestion::Hello(Box::new(Hello::clone(&self.hello.load())));
+        let to = Destination { address: address.clone(), name: None };
+        let hello = match self.links.ask(to.clone(), &question, timeout).await {
+            Ok(WireAnswer::Hello(hello)) => *hello,
+            Ok(_) => return (address, Err(unexpected("hello"))),
+            Err(fault) => return (address, Err(fault)),
+        };
+        let clusters = self.hello.load().status.cluster().zip(hello.status.cluster());
+        let is_elsewhere = clusters.is_some_and(|(ours, theirs)| ours != theirs);
+        let held = if is_elsewhere { self.ask_for_state(to, timeout).await } else { None };
+        (address, Ok((hello, held)))
+    }
+
+    /// `None` from a replica without state, or of a version that does not know the question.
+    async fn ask_for_state(&self, to: Destination, timeout: Duration) -> Option<HeldState> {
+        match self.links.ask(to, &WireQuestion::Held, timeout).await {
+            Ok(WireAnswer::Held(held)) => held,
+            Ok(_) => None,
+            Err(fault) => {
+                tracing::debug!(%fault, "cannot compare the state of another cluster");
+                None
             }
         }
     }

@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use super::data_directory::DataDirectoryError;
-use crate::store::{OpenError, OpenRemedy, lacks_descriptors};
+use crate::{
+    identity::Seat,
+    store::{OpenError, OpenRemedy, lacks_descriptors},
+};
 
 /// Why a driver does not start, or ended.
 #[derive(Debug, thiserror::Error)]
@@ -73,4 +76,12 @@ impl DriverError {
             Self::Machine { .. } | Self::Engine { .. } | Self::Timing(..) | Self::Lost(_) => None,
         }
     }
+}
+
+pub(super) fn log_error(seat: &Seat, source: std::io::Error) -> DriverError {
+    DriverError::Log { seat: describe(seat), source }
+}
+
+pub(super) fn describe(seat: &Seat) -> String {
+    format!("generation {} id {}", seat.generation, seat.id)
 }

@@ -7,20 +7,20 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use convoy_prefix_index::Origin;
+use convoy_prefix_index::{Origin, Stamp};
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{CommitReceipt, Proposal, ProposeError, RoleView, SharedCluster, time::LogicalTime};
+use super::{CommitReceipt, Proposal, ProposeError, RoleView, SharedCluster};
 use crate::{
     batch::{Batch, BatchBuilder, ClusterChange, Item, ItemRefused},
     machine::{ApplyListener, ApplyNotice},
+    panics::lock,
 };
 
 /// From an entry's first proposal to its end. Replicas that propose at the same moment do so within this time; they
@@ -42,11 +42,12 @@ const ORIGIN_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// Merges proposals into entries while [`Merger::run`] runs. Clones are handles of the same merger.
 ///
 /// It outlives the driver of a replica, so that either can be restarted without the other.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Merger {
     shared: Arc<SharedMerger>,
 }
 
+#[derive(Debug)]
 struct SharedMerger {
     proposals: mpsc::Sender<Proposal>,
     /// Locked by the current run. The next one continues with it.
@@ -125,9 +126,9 @@ impl Merger {
         }
     }
 
-    /// Has entries go to the log of `cluster` from now on.
+    /// Sends entries to the log of `cluster` from now on.
     pub(super) fn attach(&self, cluster: &Arc<SharedCluster>) {
-        *self.cluster() = Arc::downgrade(cluster);
+        *lock(&self.shared.cluster) = Arc::downgrade(cluster);
     }
 
     /// Hands a batch to the merger. Waits while too many wait; what it returns waits for the commit.
@@ -147,10 +148,6 @@ impl Merger {
             }
             listener(notice);
         })
-    }
-
-    fn cluster(&self) -> std::sync::MutexGuard<'_, Weak<SharedCluster>> {
-        self.shared.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> Instant {
@@ -174,7 +171,7 @@ impl Merger {
         let PendingEntry { mut builder, proposers } = std::mem::take(pending);
         let batch = builder.finish(self.shared.time.read(self.now()));
         let items = batch.items.len();
-        let cluster = self.cluster().upgrade();
+        let cluster = lock(&self.shared.cluster).upgrade();
         let handed_over = match (cluster, batch.encode()) {
             (Some(cluster), Ok(bytes)) => cluster.write(bytes).await,
             (None, Ok(_)) => Err(ProposeError::Stopped),
@@ -200,9 +197,9 @@ impl Merger {
         .boxed()
     }
 
-    /// Has the log forget origins that are silent, where this replica leads.
+    /// Retires origins that are silent, if this replica leads.
     fn retire_origins(&self, activity: &mut OriginActivity, pending: &mut PendingEntry) {
-        let cluster = self.cluster().upgrade();
+        let cluster = lock(&self.shared.cluster).upgrade();
         let leads = |cluster: &Arc<SharedCluster>| {
             matches!(cluster.view.load().role, RoleView::Alone | RoleView::Leader)
         };
@@ -256,9 +253,39 @@ impl OriginActivity {
     }
 }
 
-impl fmt::Debug for Merger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Merger").field("time", &self.shared.time).finish_non_exhaustive()
+/// The clock with which a leader stamps entries: the highest stamp in the log plus the time since it was applied here, in
+/// milliseconds.
+///
+/// A new leader so continues from its predecessor's time, whatever the clocks of the two machines say. Clones share
+/// one time.
+#[derive(Clone, Debug, Default)]
+struct LogicalTime(Arc<Mutex<Option<ObservedStamp>>>);
+
+#[derive(Clone, Copy, Debug)]
+struct ObservedStamp {
+    stamp: Stamp,
+    at: Instant,
+}
+
+impl LogicalTime {
+    /// Records that an entry with `stamp` was applied at `now`. Time never goes back.
+    fn observe(&self, stamp: Stamp, now: Instant) {
+        let mut latest = lock(&self.0);
+        if latest.is_none_or(|before| before.read(now) < stamp) {
+            *latest = Some(ObservedStamp { stamp, at: now });
+        }
+    }
+
+    fn read(&self, now: Instant) -> Stamp {
+        let latest = *lock(&self.0);
+        latest.map_or(Stamp::default(), |latest| latest.read(now))
+    }
+}
+
+impl ObservedStamp {
+    fn read(self, now: Instant) -> Stamp {
+        let since = now.saturating_duration_since(self.at).as_millis();
+        Stamp(self.stamp.0.saturating_add(u64::try_from(since).unwrap_or(u64::MAX)))
     }
 }
 
@@ -290,5 +317,19 @@ mod tests {
         assert_eq!(activity.silent(known.iter(), start + ORIGIN_SILENT_MAX), [b]);
         assert_eq!(activity.silent([a].iter(), start + ORIGIN_SILENT_MAX * 2), [a]);
         assert!(activity.silent([].iter(), start + ORIGIN_SILENT_MAX * 2).is_empty());
+    }
+
+    #[test]
+    fn time_continues_from_the_highest_stamp_and_never_goes_back() {
+        let (time, start) = (LogicalTime::default(), tokio::time::Instant::now().into_std());
+        let after = |seconds| start + Duration::from_secs(seconds);
+        assert_eq!(time.read(after(9)), Stamp(0));
+        time.observe(Stamp(5000), after(0));
+        assert_eq!(time.read(after(2)), Stamp(7000));
+        // An entry that was stamped before this replica's own time.
+        time.observe(Stamp(6000), after(2));
+        assert_eq!(time.read(after(3)), Stamp(8000));
+        time.observe(Stamp(90_000), after(3));
+        assert_eq!(time.read(after(4)), Stamp(91_000));
     }
 }

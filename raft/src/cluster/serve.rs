@@ -1,6 +1,6 @@
 //! Handles requests of other replicas, and proposals.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{cmp::Ordering, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -8,29 +8,35 @@ use futures_util::{
     future::{BoxFuture, ready},
     stream,
 };
-use openraft::{Snapshot, errors::ClientWriteError, impls::ProgressResponder};
+use openraft::{
+    Snapshot,
+    async_runtime::WatchReceiver as _,
+    errors::ClientWriteError,
+    impls::ProgressResponder,
+    raft::{AppendEntriesRequest, SnapshotResponse},
+};
+use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use super::{
-    Cluster, CommitReceipt, DriverCommand, NotSeated, Proposal, ProposeError, Seated, SharedCluster,
-};
+use super::{Cluster, CommitReceipt, DriverCommand, Proposal, ProposeError, Seated, SharedCluster};
 use crate::{
     forming::HeldState,
     identity::{Generation, ReplicaName},
-    machine::Incoming,
+    machine::LogPosition,
     network::unexpected,
     transport::{
         CALL_BYTES_MAX, Caller, FRAME_BYTES_MAX, Frames, Lane, LinkError, ServePeers,
         wire::{
             EntriesAnswer, EntriesFrame, Hello, ProposalAnswer, ProposalFrame, QuestionRefused,
             SeatTarget, SnapshotAnswer, SnapshotFrame, WireAnswer, WireQuestion, decode, encode,
+            failed,
         },
     },
-    types::{Payload, Runtime, Types, Vote},
+    types::{Payload, Runtime, Types},
 };
 
 /// Proposals of one replica that are processed concurrently.
-const PROPOSALS_AT_ONCE: usize = 64;
+const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 
 impl ServePeers for Cluster {
     fn call(&self, from: Caller, question: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
@@ -72,7 +78,9 @@ impl SharedCluster {
     ) -> Result<WireAnswer, QuestionRefused> {
         match question {
             WireQuestion::Hello(hello) => {
-                self.record_probe(from, *hello)?;
+                check_name(from, &hello.status.name)?;
+                // If the driver is busy, it learns of this replica in its next round.
+                let _later = self.command(DriverCommand::Probed(hello));
                 Ok(WireAnswer::Hello(Box::new(Hello::clone(&self.hello.load()))))
             }
             WireQuestion::Offer(offer) => {
@@ -89,12 +97,7 @@ impl SharedCluster {
                 }
                 let (answer, answered) = oneshot::channel();
                 self.command(DriverCommand::Apply(application, answer))?;
-                match answered.await.map_err(|_| QuestionRefused::Busy)? {
-                    Ok(seat) => Ok(WireAnswer::Seat(Box::new(seat))),
-                    Err(NotSeated::NotAdmitted(why)) => Ok(WireAnswer::NotAdmitted(why)),
-                    Err(NotSeated::NotLeader) => Err(QuestionRefused::NotLeader),
-                    Err(NotSeated::Failed(why)) => Err(QuestionRefused::Failed(why)),
-                }
+                answered.await.map_err(|_| QuestionRefused::Busy)?
             }
             WireQuestion::Held => Ok(WireAnswer::Held(self.held_state())),
             WireQuestion::Vote { to, request } => {
@@ -131,14 +134,6 @@ impl SharedCluster {
         })
     }
 
-    /// Records the replica that sent a probe.
-    fn record_probe(&self, from: &Caller, hello: Hello) -> Result<(), QuestionRefused> {
-        check_name(from, &hello.status.name)?;
-        // If the driver is busy, it learns of this replica in its next round.
-        let _later = self.command(DriverCommand::Probed(Box::new(hello)));
-        Ok(())
-    }
-
     fn command(&self, command: DriverCommand) -> Result<(), QuestionRefused> {
         self.commands.try_send(command).map_err(|_| QuestionRefused::Busy)
     }
@@ -151,8 +146,7 @@ impl SharedCluster {
     }
 
     async fn take_entries(self: Arc<Self>, mut frames: Frames) -> Result<Frames, LinkError> {
-        let first = frames.next().await.ok_or(LinkError::Closed)??;
-        let EntriesFrame::To(to) = decode(&first, FRAME_BYTES_MAX)? else {
+        let EntriesFrame::To(to) = next_frame(&mut frames).await? else {
             return Err(unexpected("target of entries"));
         };
         let seated = match self.addressed(to) {
@@ -187,58 +181,37 @@ impl SharedCluster {
     }
 
     async fn take_snapshot(&self, frames: Frames) -> Result<Bytes, LinkError> {
-        let installed = self.install(frames).await?;
-        let answer = installed.map_or_else(SnapshotAnswer::Refused, SnapshotAnswer::Installed);
+        let answer = match self.install(frames).await {
+            Ok(response) => SnapshotAnswer::Installed(response),
+            Err(NotInstalled::Refused(why)) => SnapshotAnswer::Refused(why),
+            Err(NotInstalled::Link(fault)) => return Err(fault),
+        };
         Ok(encode(&answer, CALL_BYTES_MAX)?)
     }
 
-    async fn install(
-        &self,
-        mut frames: Frames,
-    ) -> Result<Result<openraft::raft::SnapshotResponse<Types>, QuestionRefused>, LinkError> {
-        let first = frames.next().await.ok_or(LinkError::Closed)??;
-        let SnapshotFrame::To { to, vote } = decode(&first, FRAME_BYTES_MAX)? else {
-            return Err(unexpected("target of a snapshot"));
+    async fn install(&self, mut frames: Frames) -> Result<SnapshotResponse<Types>, NotInstalled> {
+        let SnapshotFrame::To { to, vote } = next_frame(&mut frames).await? else {
+            return Err(unexpected("target of a snapshot").into());
         };
-        let seated = match self.addressed(to) {
-            Ok(seated) => seated,
-            Err(why) => return Ok(Err(why)),
-        };
-        let mut incoming = match seated.applier.incoming() {
-            Ok(incoming) => incoming,
-            Err(fault) => return Ok(Err(failed(fault))),
-        };
+        let seated = self.addressed(to)?;
+        let mut incoming = seated.applier.incoming().map_err(failed)?;
         loop {
-            let frame = frames.next().await.ok_or(LinkError::Closed)??;
-            let chunk = match decode(&frame, FRAME_BYTES_MAX)? {
+            let chunk = match next_frame(&mut frames).await? {
                 SnapshotFrame::Chunk(chunk) => chunk,
                 SnapshotFrame::End => break,
-                SnapshotFrame::To { .. } => return Err(unexpected("chunk of a snapshot")),
+                SnapshotFrame::To { .. } => return Err(unexpected("chunk of a snapshot").into()),
             };
-            match self.push(incoming, chunk).await {
-                Ok(further) => incoming = further,
-                Err(why) => return Ok(Err(why)),
-            }
+            let pushed = self.links.threads.run(move || incoming.push(&chunk).map(|()| incoming));
+            incoming = pushed.await.map_err(failed)?.map_err(failed)?;
         }
-        let finished = self.threads.run(move || incoming.finish()).await;
-        match finished.map_err(failed).and_then(|finished| finished.map_err(failed)) {
-            Ok(snapshot) => Ok(install(&seated, vote, snapshot).await),
-            Err(why) => Ok(Err(why)),
-        }
-    }
-
-    async fn push(
-        &self,
-        mut incoming: Incoming,
-        chunk: Bytes,
-    ) -> Result<Incoming, QuestionRefused> {
-        let pushed = self.threads.run(move || incoming.push(&chunk).map(|()| incoming));
-        pushed.await.map_err(failed)?.map_err(failed)
+        let finished = self.links.threads.run(move || incoming.finish());
+        let snapshot = finished.await.map_err(failed)?.map_err(failed)?;
+        let snapshot = Snapshot { meta: snapshot.meta(), snapshot };
+        Ok(seated.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)?)
     }
 
     async fn take_proposals(self: Arc<Self>, mut frames: Frames) -> Result<Frames, LinkError> {
-        let first = frames.next().await.ok_or(LinkError::Closed)??;
-        let ProposalFrame::To { generation } = decode(&first, FRAME_BYTES_MAX)? else {
+        let ProposalFrame::To { generation } = next_frame(&mut frames).await? else {
             return Err(unexpected("target of proposals"));
         };
         if !self.leads(generation) {
@@ -264,7 +237,7 @@ impl SharedCluster {
             };
             Ok(encode(&answer, CALL_BYTES_MAX)?)
         });
-        Ok(answers.buffered(PROPOSALS_AT_ONCE).boxed())
+        Ok(answers.buffered(PROPOSALS_IN_FLIGHT_MAX).boxed())
     }
 
     fn leads(&self, generation: Generation) -> bool {
@@ -302,19 +275,36 @@ impl SharedCluster {
         };
         Ok(written.boxed())
     }
+
+    /// Whether `request` comes from a leader that lacks entries which this replica has applied. If so, tells the driver.
+    fn notices_fork(&self, seated: &Seated, request: &AppendEntriesRequest<Types>) -> bool {
+        let Some(applied) = seated.applier.reading().load().applied else { return false };
+        let ids = request.entries.iter().map(|entry| entry.log_id);
+        let mut ids = request.prev_log_id.into_iter().chain(ids);
+        // A leader that was deposed may have other entries, which were never committed.
+        let is_fork = ids.any(|id| !are_of_one_log(id.into(), applied))
+            && applied.term <= request.vote.leader_id.term
+            && seated.raft.metrics().borrow_watched().vote <= request.vote;
+        if is_fork {
+            // If the driver is busy, the leader's next attempt tells it.
+            let _later = self.commands.try_send(DriverCommand::Forked(seated.seat.generation));
+        }
+        is_fork
+    }
 }
 
-fn install(
-    seated: &Arc<Seated>,
-    vote: Vote,
-    snapshot: crate::machine::SnapshotData,
-) -> impl Future<Output = Result<openraft::raft::SnapshotResponse<Types>, QuestionRefused>> + use<>
-{
-    let seated = Arc::clone(seated);
-    async move {
-        let snapshot = Snapshot { meta: snapshot.meta(), snapshot };
-        seated.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
-    }
+/// Why a snapshot was not installed. A refusal is sent to the leader.
+#[derive(Debug, thiserror::Error)]
+enum NotInstalled {
+    #[error(transparent)]
+    Refused(#[from] QuestionRefused),
+    #[error(transparent)]
+    Link(#[from] LinkError),
+}
+
+async fn next_frame<T: DeserializeOwned>(frames: &mut Frames) -> Result<T, LinkError> {
+    let frame = frames.next().await.ok_or(LinkError::Closed)??;
+    Ok(decode(&frame, FRAME_BYTES_MAX)?)
 }
 
 /// Checks that the certificate carries the name in the request.
@@ -333,6 +323,8 @@ fn single<T: serde::Serialize>(answer: &T) -> Frames {
     stream::once(ready(answer)).boxed()
 }
 
-fn failed(why: impl std::fmt::Display) -> QuestionRefused {
-    QuestionRefused::Failed(why.to_string())
+/// Along a log, no entry is of an earlier leader than the one before it.
+fn are_of_one_log(one: LogPosition, other: LogPosition) -> bool {
+    let by_leader = (one.term, one.leader).cmp(&(other.term, other.leader));
+    by_leader == Ordering::Equal || by_leader == one.index.cmp(&other.index)
 }

@@ -1,23 +1,25 @@
 //! Starts a replica: reads its record from disk, and creates its parts.
 
 use std::{
+    fmt,
+    path::PathBuf,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Cluster, ClusterTiming, ClusterView, Config, DriverError, PreparedDriver, ReplicaDriver,
-    SharedCluster, Storage,
+    Cluster, ClusterTiming, ClusterView, Config, DriverError, SharedCluster,
     data_directory::{DataDirectory, DataDirectoryError},
-    state::DriverParts,
+    driver::ReplicaDriver,
+    storage::{OnDisk, Storage},
 };
 use crate::{
     batch::SEMANTICS_KNOWN,
-    forming::{Forming, FormingRecord, Settings},
+    forming::{Forming, FormingRecord, FormingSettings},
     identity::DiskId,
     machine::snapshot_policy,
     network::NetworkLinks,
@@ -30,6 +32,102 @@ const COMMANDS_MAX: usize = 64;
 
 /// Batches that wait to be sent to the leader.
 const PROPOSALS_MAX: usize = 64;
+
+/// A replica whose driver does not run yet.
+pub struct PreparedDriver {
+    /// The data directory.
+    pub directory: PathBuf,
+    /// A file that the data directory has for as long as it is this replica's.
+    pub record: PathBuf,
+    /// The driver. It runs until it is stopped, or fails.
+    pub run: BoxFuture<'static, Result<(), DriverError>>,
+}
+
+/// Prepares a replica. Nothing happens until the driver runs.
+pub fn start(config: Config) -> Result<(Cluster, PreparedDriver), DriverError> {
+    let start = Arc::clone(&config.storage.start);
+    start(config)
+}
+
+/// Any [`Storage`]. The driver, and most of openraft, are compiled for each kind of storage: once, in the package that calls
+/// [`LogStorage::of`] with it.
+#[derive(Clone)]
+pub struct LogStorage {
+    start: Arc<StartDriver>,
+}
+
+type StartDriver = dyn Fn(Config) -> Result<(Cluster, PreparedDriver), DriverError> + Send + Sync;
+
+impl LogStorage {
+    /// Logs on disk.
+    pub fn on_disk(clock: fn() -> Instant) -> Self {
+        Self::of(OnDisk { clock })
+    }
+
+    pub fn of(storage: impl Storage + Clone) -> Self {
+        Self { start: Arc::new(move |config| start_on(storage.clone(), config)) }
+    }
+}
+
+impl fmt::Debug for LogStorage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogStorage").finish_non_exhaustive()
+    }
+}
+
+/// Prepares a replica with logs on `storage`.
+fn start_on<S: Storage>(
+    storage: S,
+    mut config: Config,
+) -> Result<(Cluster, PreparedDriver), DriverError> {
+    let engine = engine_config(&config.timing)?;
+    let home = DataDirectory::open(&config.place)?;
+    let record = own_record(&home, &mut config)?;
+    let settings = FormingSettings {
+        name: config.name.clone(),
+        pool: config.pool.clone(),
+        declared: config.declared,
+        timeouts: config.forming,
+    };
+    let forming = Forming::new(settings, record, config.random.fork());
+    let hello = Hello {
+        status: forming.status(Duration::ZERO),
+        advertised: config.advertised.clone(),
+        configured: config.declared,
+        committed: 0,
+        members: Vec::new(),
+        digests: Vec::new(),
+        applies: true,
+        semantics: SEMANTICS_KNOWN.0,
+    };
+    let (outgoing, proposed) = mpsc::channel(PROPOSALS_MAX);
+    let (commands, received) = mpsc::channel(COMMANDS_MAX);
+    let links = NetworkLinks {
+        transport: Arc::clone(&config.transport),
+        book: Arc::new(Mutex::new(AddressBook::new(config.peers.as_ref()))),
+        threads: config.threads,
+    };
+    let shared = Arc::new(SharedCluster {
+        name: config.name.clone(),
+        links,
+        timing: config.timing,
+        commands,
+        merger: config.merger.clone(),
+        hello: ArcSwap::from_pointee(hello),
+        seated: ArcSwapOption::empty(),
+        view: ArcSwap::from_pointee(ClusterView::default()),
+        applier: watch::Sender::new(None),
+        ready: watch::Sender::new(false),
+        left: watch::Sender::new(false),
+        outgoing,
+    });
+    config.merger.attach(&shared);
+    let (directory, record) = (home.path().to_owned(), home.record());
+    let driver =
+        ReplicaDriver::new(config, storage, Arc::clone(&shared), forming, home, engine, received);
+    let driver = PreparedDriver { directory, record, run: driver.run(proposed).boxed() };
+    Ok((Cluster { shared }, driver))
+}
 
 /// The record of this replica, from its directory or new.
 fn own_record(
@@ -63,75 +161,6 @@ fn own_record(
     };
     home.belong_to(&config.name)?;
     Ok(record)
-}
-
-/// Prepares a replica. Nothing happens until the driver runs.
-pub fn start(config: Config) -> Result<(Cluster, PreparedDriver), DriverError> {
-    config.storage.clone().start(config)
-}
-
-/// Prepares a replica with logs on `storage`.
-pub(super) fn start_on<S: Storage>(
-    storage: S,
-    mut config: Config,
-) -> Result<(Cluster, PreparedDriver), DriverError> {
-    let engine = engine_config(&config.timing)?;
-    let home = DataDirectory::open(&config.place)?;
-    let record = own_record(&home, &mut config)?;
-    let settings = Settings {
-        name: config.name.clone(),
-        pool: config.pool.clone(),
-        declared: config.declared,
-        limits: config.forming,
-    };
-    let forming = Forming::new(settings, record, config.random.fork());
-    let hello = Hello {
-        status: forming.status(Duration::ZERO),
-        advertised: config.advertised.clone(),
-        configured: config.declared,
-        committed: 0,
-        members: Vec::new(),
-        digests: Vec::new(),
-        applies: true,
-        semantics: SEMANTICS_KNOWN.0,
-    };
-    let (outgoing, proposed) = mpsc::channel(PROPOSALS_MAX);
-    let (commands, received) = mpsc::channel(COMMANDS_MAX);
-    let links = NetworkLinks {
-        transport: Arc::clone(&config.transport),
-        book: Arc::new(Mutex::new(AddressBook::new(config.peers.as_ref()))),
-        threads: config.threads,
-    };
-    let shared = Arc::new(SharedCluster {
-        name: config.name.clone(),
-        links,
-        threads: config.threads,
-        timing: config.timing,
-        commands,
-        merger: config.merger.clone(),
-        hello: ArcSwap::from_pointee(hello),
-        seated: ArcSwapOption::empty(),
-        view: ArcSwap::from_pointee(ClusterView::default()),
-        applier: watch::Sender::new(None),
-        ready: watch::Sender::new(false),
-        left: watch::Sender::new(false),
-        outgoing,
-    });
-    config.merger.attach(&shared);
-    let parts = DriverParts {
-        shared: Arc::clone(&shared),
-        forming,
-        home,
-        engine,
-        commands: received,
-        proposed,
-    };
-    let driver = PreparedDriver {
-        directory: parts.home.path().to_owned(),
-        record: parts.home.record(),
-        run: ReplicaDriver::new((config, storage), parts).run().boxed(),
-    };
-    Ok((Cluster { shared }, driver))
 }
 
 /// openraft's configuration. Its defaults that are wrong here, and why:

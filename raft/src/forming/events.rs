@@ -14,13 +14,13 @@ use crate::{
 
 /// The identity of a replica, and its configuration.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct FormingSettings {
     pub name: ReplicaName,
     pub pool: String,
     /// The configured number of replicas. The log's number takes precedence, unless all that respond are started with the
     /// same one.
     pub declared: u16,
-    pub limits: FormingTimeouts,
+    pub timeouts: FormingTimeouts,
 }
 
 /// Timeouts of forming.
@@ -109,7 +109,7 @@ pub struct Effects {
     pub refused: Vec<StatusRefused>,
 }
 
-/// Longer work. Only one is in progress at a time, and the driver limits its duration.
+/// Longer work. Only one is in progress at a time, and the driver timeouts its duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LongWork {
     /// Write the store of a generation: a snapshot of this disk's state, with this replica as its one voter under a new

@@ -84,6 +84,11 @@ impl FormingRecord {
         }
     }
 
+    /// The cluster whose state this disk holds.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.seat().map(|seat| seat.cluster)
+    }
+
     pub fn inside(&self) -> Option<&Seat> {
         match &self.standing {
             DiskState::Inside(seat) => Some(seat),

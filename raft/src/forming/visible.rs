@@ -53,8 +53,7 @@ impl VisiblePeers {
             refused.push(StatusRefused::SameName { name });
         }
         let is_elsewhere = |status: &FormingStatus| {
-            filter.cluster.is_some()
-                && status.cluster().is_some_and(|at| Some(at) != filter.cluster)
+            filter.cluster.zip(status.cluster()).is_some_and(|(ours, theirs)| ours != theirs)
         };
         let (elsewhere, own) = kept.into_iter().partition(|(_, status)| is_elsewhere(status));
         Self { own, elsewhere }

@@ -12,21 +12,21 @@ use std::{
     fmt, io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
-use convoy_prefix_index::SnapshotRoom;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::{
     FrozenMachine, LogPosition, Machine, MachineDigest, MachineRestore,
     files::{SnapshotFiles, SnapshotOpenError, Stored},
-    owner::{ApplyListener, Committed, Owner},
+    owner::{ApplyListener, Owner},
     published::MachineReader,
     transfer::{Incoming, SnapshotData},
 };
+use crate::{panics::lock, types::Entry};
 
 /// Where blocking work is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,20 +48,21 @@ impl Threads {
             Self::None => Ok(work()),
         }
     }
+
+    /// The same for work that can fail.
+    pub(crate) async fn run_io<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.run(work).await?
+    }
 }
 
 /// Requests that wait for the applier. Beyond them callers wait.
 const WAITING_MAX: usize = 4;
 
 /// A request to the applier.
-pub(super) enum ApplierJob {
-    Apply(Vec<Committed>, oneshot::Sender<()>),
-    SnapshotIsDue(oneshot::Sender<bool>),
-    Freeze(SnapshotRoom, oneshot::Sender<Option<(FrozenMachine, u64)>>),
-    Stored { snapshot_bytes: u64, log_bytes_covered: u64 },
-    Install(Box<Machine>, u64, oneshot::Sender<()>),
-    Digest(oneshot::Sender<(Option<LogPosition>, MachineDigest)>),
-}
+type ApplierJob = Box<dyn FnOnce(&mut Owner) + Send>;
 
 /// A handle of the applier and its snapshots. Clones are handles of the same.
 #[derive(Clone)]
@@ -148,7 +149,7 @@ impl Applier {
 
     /// The digest of the machine, and its position.
     pub async fn digest(&self) -> io::Result<(Option<LogPosition>, MachineDigest)> {
-        self.ask(ApplierJob::Digest).await
+        self.ask(|owner| owner.digest()).await
     }
 
     /// Requests a snapshot, whatever the log's size, at the engine's next check: trigger it.
@@ -160,20 +161,21 @@ impl Applier {
     pub async fn set_aside(&self) -> io::Result<PathBuf> {
         let (frozen, _) = self.freeze().await?;
         let files = self.files.clone();
-        self.blocking(move || files.write_aside(frozen)).await
+        self.threads.run_io(move || files.write_aside(frozen)).await
     }
 
     /// A copy of the machine.
     pub async fn copy(&self) -> io::Result<Machine> {
         let (frozen, _) = self.freeze().await?;
-        self.blocking(move || {
-            let mut restore = MachineRestore::new();
-            for chunk in frozen.chunks() {
-                restore.push(&chunk).map_err(io::Error::other)?;
-            }
-            restore.finish().map_err(io::Error::other)
-        })
-        .await
+        self.threads
+            .run_io(move || {
+                let mut restore = MachineRestore::new();
+                for chunk in frozen.chunks() {
+                    restore.push(&chunk).map_err(io::Error::other)?;
+                }
+                restore.finish().map_err(io::Error::other)
+            })
+            .await
     }
 
     /// The current snapshot.
@@ -184,20 +186,20 @@ impl Applier {
     /// Starts to receive a snapshot from another replica. Fails while another is being received, or is received and not
     /// installed yet: the leader tries again.
     pub fn incoming(&self) -> io::Result<Incoming> {
-        let place = Arc::clone(&self.receiving).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.receiving).try_acquire_owned().map_err(|_| {
             io::Error::new(io::ErrorKind::ResourceBusy, "another snapshot is being received")
         })?;
-        Incoming::begin(&self.files, place)
+        Incoming::begin(&self.files, permit)
     }
 
-    pub(super) async fn apply(&self, entries: Vec<Committed>) -> io::Result<()> {
-        self.ask(|done| ApplierJob::Apply(entries, done)).await
+    pub(super) async fn apply(&self, entries: Vec<Entry>) -> io::Result<()> {
+        self.ask(|owner| entries.into_iter().for_each(|entry| owner.apply(entry))).await
     }
 
     /// Whether a snapshot is due, or was requested. A request is returned once.
     pub(super) async fn take_snapshot_due(&self) -> io::Result<bool> {
         let wanted = self.snapshots.wanted.swap(false, Ordering::Relaxed);
-        Ok(wanted || self.ask(ApplierJob::SnapshotIsDue).await?)
+        Ok(wanted || self.ask(|owner| owner.snapshot_is_due()).await?)
     }
 
     /// A copy of the machine, and how many bytes of the log since the last snapshot it covers.
@@ -205,56 +207,46 @@ impl Applier {
     /// The machine pauses for the copy alone: the memory is allocated before.
     async fn freeze(&self) -> io::Result<(FrozenMachine, u64)> {
         let reader = self.reading.load().reader.clone();
-        let room = self.blocking(move || Ok(reader.snapshot_room())).await?;
-        self.ask(|frozen| ApplierJob::Freeze(room, frozen)).await?.ok_or_else(inconsistent)
+        let room = self.threads.run(move || reader.snapshot_room()).await?;
+        self.ask(|owner| owner.freeze(room)).await?.ok_or_else(inconsistent)
     }
 
     /// Writes a snapshot and makes it the current one.
     pub(super) async fn write_snapshot(&self) -> io::Result<Stored> {
         let (frozen, log_bytes_covered) = self.freeze().await?;
         let files = self.files.clone();
-        let stored = self.blocking(move || files.write(frozen)).await?;
+        let stored = self.threads.run_io(move || files.write(frozen)).await?;
         let snapshot_bytes = stored.bytes;
         self.snapshots.written.fetch_add(1, Ordering::Relaxed);
         self.snapshots.bytes.store(snapshot_bytes, Ordering::Relaxed);
-        self.send(ApplierJob::Stored { snapshot_bytes, log_bytes_covered }).await?;
+        self.ask(move |owner| owner.stored(snapshot_bytes, log_bytes_covered)).await?;
         Ok(stored)
     }
 
     /// Makes a received or stored snapshot the current one, and continues from it.
     pub(super) async fn install(&self, snapshot: SnapshotData) -> io::Result<()> {
-        let (files, threads) = (self.files.clone(), self.threads);
-        let bytes = snapshot.bytes();
-        let installed = move || snapshot.install(&files);
-        let machine = threads.run(installed).await??;
-        self.ask(|done| ApplierJob::Install(machine, bytes, done)).await?;
+        let (files, bytes) = (self.files.clone(), snapshot.bytes());
+        let machine = self.threads.run_io(move || snapshot.install(&files)).await?;
+        self.ask(move |owner| owner.install(*machine, bytes)).await?;
         self.snapshots.installed.fetch_add(1, Ordering::Relaxed);
         self.snapshots.bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }
 
-    async fn ask<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> ApplierJob) -> io::Result<T> {
-        let (caller, response) = oneshot::channel();
-        self.send(job(caller)).await?;
-        response.await.map_err(|_| ended())
-    }
-
-    async fn send(&self, job: ApplierJob) -> io::Result<()> {
-        match &self.backend {
-            ApplierBackend::Thread(jobs) => jobs.send(job).await.map_err(|_| ended()),
-            ApplierBackend::Inline(owner) => {
-                let mut owner = owner.lock().unwrap_or_else(PoisonError::into_inner);
-                carry_out(&mut owner, job);
-                Ok(())
-            }
-        }
-    }
-
-    async fn blocking<T: Send + 'static>(
+    /// Does `work` with the machine's owner, after all that was asked before.
+    async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut Owner) -> T + Send + 'static,
     ) -> io::Result<T> {
-        self.threads.run(work).await?
+        let jobs = match &self.backend {
+            ApplierBackend::Thread(jobs) => jobs,
+            ApplierBackend::Inline(owner) => return Ok(work(&mut lock(owner))),
+        };
+        let (caller, response) = oneshot::channel();
+        // The caller may be gone by then.
+        let job = move |owner: &mut Owner| drop(caller.send(work(owner)));
+        jobs.send(Box::new(job)).await.map_err(|_| ended())?;
+        response.await.map_err(|_| ended())
     }
 }
 
@@ -266,39 +258,13 @@ impl fmt::Debug for Applier {
 }
 
 fn spawn(mut owner: Owner) -> io::Result<mpsc::Sender<ApplierJob>> {
-    let (jobs, mut waiting) = mpsc::channel(WAITING_MAX);
+    let (jobs, mut waiting) = mpsc::channel::<ApplierJob>(WAITING_MAX);
     std::thread::Builder::new().name("applier".to_owned()).spawn(move || {
         while let Some(job) = waiting.blocking_recv() {
-            carry_out(&mut owner, job);
+            job(&mut owner);
         }
     })?;
     Ok(jobs)
-}
-
-fn carry_out(owner: &mut Owner, job: ApplierJob) {
-    match job {
-        ApplierJob::Apply(entries, done) => {
-            for entry in entries {
-                owner.apply(entry);
-            }
-            respond(done, ());
-        }
-        ApplierJob::SnapshotIsDue(caller) => respond(caller, owner.snapshot_is_due()),
-        ApplierJob::Freeze(room, caller) => respond(caller, owner.freeze(room)),
-        ApplierJob::Stored { snapshot_bytes, log_bytes_covered } => {
-            owner.stored(snapshot_bytes, log_bytes_covered);
-        }
-        ApplierJob::Install(machine, bytes, done) => {
-            owner.install(*machine, bytes);
-            respond(done, ());
-        }
-        ApplierJob::Digest(caller) => respond(caller, owner.digest()),
-    }
-}
-
-/// The caller may be gone, and ignores the response then.
-fn respond<T>(caller: oneshot::Sender<T>, value: T) {
-    let _gone = caller.send(value);
 }
 
 fn ended() -> io::Error {

@@ -19,7 +19,7 @@ use crate::types::ReplicaId;
 pub const DIGEST_EVERY_ENTRIES: u64 = 256;
 
 /// Digests kept of each replica. A replica that lags by more is compared once it has caught up.
-pub const CHECKPOINTS_KEPT: usize = 16;
+pub const CHECKPOINTS_MAX: usize = 16;
 
 /// A digest at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Audit {
             return;
         };
         reports.insert(at, checkpoint);
-        while CHECKPOINTS_KEPT < reports.len() {
+        while CHECKPOINTS_MAX < reports.len() {
             reports.pop_front();
         }
     }

@@ -11,20 +11,15 @@ use std::{collections::BTreeMap, io};
 
 use futures_util::{Stream, StreamExt};
 use openraft::{
-    EntryPayload, Membership as EngineMembership, OptionalSend, RaftSnapshotBuilder, Snapshot,
-    SnapshotPolicy,
+    Membership as EngineMembership, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotPolicy,
     alias::{CommittedLeaderIdOf, SnapshotOf},
     storage::{EntryResponder, RaftLogReader as _, RaftLogStorage, RaftStateMachine},
     vote::RaftLeaderId,
 };
 use tracing::Instrument as _;
 
-use super::{
-    Applier, LogPosition, Membership,
-    owner::{Committed, OwnedContent},
-    transfer::SnapshotData,
-};
-use crate::types::{Entry, LogId, Replica, SnapshotMeta, StoredMembership, Types};
+use super::{Applier, LogPosition, Membership, transfer::SnapshotData};
+use crate::types::{LogId, Replica, SnapshotMeta, StoredMembership, Types};
 
 /// Entries handed over at once. The proposer of the first of them waits for all.
 const HANDED_OVER_MAX: usize = 16;
@@ -38,15 +33,8 @@ pub fn snapshot_policy() -> SnapshotPolicy {
 }
 
 /// openraft's side of an [`Applier`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct StateMachine {
-    applier: Applier,
-}
-
-/// Copies the machine when it builds, not when it is created: entries that are applied in between are in the snapshot.
-/// The engine allows that, since it has handed them over.
-#[derive(Debug)]
-pub struct SnapshotBuilder {
     applier: Applier,
 }
 
@@ -68,7 +56,7 @@ impl StateMachine {
         for from in (applied.index + 1..=last.index).step_by(HANDED_OVER_MAX) {
             let end = (from + HANDED_OVER_MAX as u64).min(last.index + 1);
             let entries = reader.try_get_log_entries(from..end).await?;
-            self.applier.apply(entries.into_iter().map(committed).collect()).await?;
+            self.applier.apply(entries).await?;
         }
         Ok(())
     }
@@ -76,48 +64,38 @@ impl StateMachine {
 
 impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = SnapshotBuilder;
+    type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let published = self.applier.reading().load_full();
         Ok((published.applied.map(Into::into), stored_membership(&published.facts.membership)))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut ended = false;
-        while !ended {
-            let (mut batch, mut waiting) = (Vec::new(), Vec::new());
-            while batch.len() < HANDED_OVER_MAX && !ended {
-                match entries.next().await {
-                    Some(next) => {
-                        let (entry, responder) = next?;
-                        batch.push(committed(entry));
-                        waiting.extend(responder);
-                    }
-                    None => ended = true,
-                }
-            }
+        let mut chunks = entries.chunks(HANDED_OVER_MAX);
+        while let Some(chunk) = chunks.next().await {
+            let (batch, waiting): (Vec<_>, Vec<_>) =
+                chunk.into_iter().collect::<io::Result<_>>()?;
             self.applier.apply(batch).await?;
-            for responder in waiting {
+            for responder in waiting.into_iter().flatten() {
                 responder.send(());
             }
         }
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let builder = SnapshotBuilder { applier: self.applier.clone() };
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
         if force {
-            return Some(builder);
+            return Some(self.clone());
         }
         if self.applier.reading().load().stopped.is_some() {
             return None;
         }
         match self.applier.take_snapshot_due().await {
-            Ok(due) => due.then_some(builder),
+            Ok(due) => due.then(|| self.clone()),
             Err(fault) => {
                 tracing::error!(%fault, "cannot ask whether a snapshot is due");
                 None
@@ -125,8 +103,8 @@ impl RaftStateMachine<Types> for StateMachine {
         }
     }
 
-    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { applier: self.applier.clone() }
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
     }
 
     async fn install_snapshot(
@@ -154,7 +132,9 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
+/// Copies the machine when it builds, not when it is created: entries that are applied in between are in the snapshot.
+/// The engine allows that, since it has handed them over.
+impl RaftSnapshotBuilder<Types> for StateMachine {
     type SnapshotData = SnapshotData;
 
     /// An error here would end the engine. So if there is an older snapshot, that is returned instead, and the log
@@ -187,19 +167,6 @@ impl SnapshotData {
 
 fn with_meta(snapshot: SnapshotData) -> SnapshotOf<Types, SnapshotData> {
     Snapshot { meta: snapshot.meta(), snapshot }
-}
-
-fn committed(entry: Entry) -> Committed {
-    let content = match entry.payload {
-        EntryPayload::Blank => OwnedContent::Blank,
-        EntryPayload::Normal(payload) => OwnedContent::Batch(payload),
-        EntryPayload::Membership(membership) => OwnedContent::Membership(Membership {
-            position: None,
-            voters: membership.get_joint_config().clone(),
-            names: membership.nodes().map(|(&id, node)| (id, node.name.clone())).collect(),
-        }),
-    };
-    Committed { position: entry.log_id.into(), content }
 }
 
 fn stored_membership(membership: &Membership) -> StoredMembership {

@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     batch::{SEMANTICS_FIRST, Semantics},
-    identity::{ClusterId, DiskId, Generation, Lineage, ReplicaName},
+    identity::{ClusterId, DiskId, Generation, Lineage, ReplicaName, Seat},
     types::ReplicaId,
 };
 
@@ -30,6 +30,14 @@ pub struct FormedCluster {
     pub generation: Generation,
     /// The generations that this one took over.
     pub lineage: Lineage,
+}
+
+impl FormedCluster {
+    /// The seat with `id` in this cluster's log.
+    pub(crate) fn seat(&self, id: ReplicaId) -> Seat {
+        let (generation, declared) = (self.generation, self.declared_size.get());
+        Seat { cluster: self.id, generation, id, declared, lineage: self.lineage.clone() }
+    }
 }
 
 /// A replica that was given an id.

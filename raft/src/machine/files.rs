@@ -10,7 +10,7 @@ use std::{
     os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -18,6 +18,10 @@ use std::{
 use super::{
     FrozenMachine, LogPosition, Machine, MachineDigest, MachineRestore, MachineRestoreError,
     Membership,
+};
+use crate::{
+    disk::{if_present, list, sync_directory},
+    panics::lock,
 };
 
 const CURRENT: &str = "current.snapshot";
@@ -29,7 +33,7 @@ const UNFINISHED: &str = ".unfinished";
 const ASIDE: &str = "aside";
 
 /// Snapshots kept there. Each may be hundreds of megabytes.
-const ASIDE_KEPT: usize = 3;
+const ASIDE_MAX: usize = 3;
 
 /// Bytes read at once.
 pub(super) const READ_BYTES: usize = 256 * 1024;
@@ -37,11 +41,11 @@ pub(super) const READ_BYTES: usize = 256 * 1024;
 /// The directory of snapshots. Clones are handles of the same.
 #[derive(Clone, Debug)]
 pub(super) struct SnapshotFiles {
-    inner: Arc<Inner>,
+    inner: Arc<SnapshotDirectory>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct SnapshotDirectory {
     directory: PathBuf,
     current: Mutex<Option<Stored>>,
     /// Tells unfinished files apart.
@@ -69,22 +73,6 @@ pub enum SnapshotOpenError {
     Damaged { path: PathBuf, source: MachineRestoreError },
 }
 
-impl SnapshotOpenError {
-    /// What helps.
-    pub fn remedy(&self) -> &'static str {
-        match self {
-            Self::Directory { .. } | Self::Read { .. } => {
-                "make the data directory readable and writable for this user"
-            }
-            Self::Damaged { source: MachineRestoreError::Format { .. }, .. }
-            | Self::Damaged { source: MachineRestoreError::Semantics { .. }, .. } => {
-                "start this replica with the newer version"
-            }
-            Self::Damaged { .. } => "set the data directory aside and let the replica join again",
-        }
-    }
-}
-
 impl SnapshotFiles {
     /// Opens or makes `directory`, removes what was never finished, and restores the snapshot in it.
     pub(super) fn open(directory: &Path) -> Result<(Self, Option<Machine>), SnapshotOpenError> {
@@ -92,39 +80,29 @@ impl SnapshotFiles {
             |source| SnapshotOpenError::Directory { directory: directory.to_owned(), source };
         prepare(directory).map_err(in_directory)?;
         let path = directory.join(CURRENT);
-        let (stored, machine) = match File::open(&path) {
-            Ok(file) => {
-                let (stored, machine) = restore(Arc::new(file)).map_err(|fault| match fault {
-                    SnapshotFileFault::Read(source) => {
-                        SnapshotOpenError::Read { path: path.clone(), source }
-                    }
-                    SnapshotFileFault::Damaged(source) => {
-                        SnapshotOpenError::Damaged { path: path.clone(), source }
-                    }
-                })?;
-                (Some(stored), Some(machine))
-            }
-            Err(fault) if fault.kind() == io::ErrorKind::NotFound => (None, None),
-            Err(source) => return Err(SnapshotOpenError::Read { path, source }),
-        };
+        let restored = if_present(File::open(&path))
+            .map_err(SnapshotFileFault::Read)
+            .and_then(|file| file.map(Arc::new).map(restore).transpose());
+        let restored = restored.map_err(|fault| match fault {
+            SnapshotFileFault::Read(source) => SnapshotOpenError::Read { path, source },
+            SnapshotFileFault::Damaged(source) => SnapshotOpenError::Damaged { path, source },
+        });
+        let (stored, machine) = restored?.unzip();
         let (directory, number) = (directory.to_owned(), AtomicU64::new(0));
-        let inner = Inner { directory, current: Mutex::new(stored), number };
+        let inner = SnapshotDirectory { directory, current: Mutex::new(stored), number };
         Ok((Self { inner: Arc::new(inner) }, machine))
     }
 
     /// The current snapshot.
     pub(super) fn current(&self) -> Option<Stored> {
-        self.lock().clone()
+        lock(&self.inner.current).clone()
     }
 
     /// Writes a snapshot, and makes it the current one unless a later one is. Blocks.
     pub(super) fn write(&self, frozen: FrozenMachine) -> io::Result<Stored> {
         let (position, digest) = (frozen.position(), frozen.digest());
         let membership = frozen.membership().clone();
-        let mut unfinished = self.begin()?;
-        for chunk in frozen.chunks() {
-            unfinished.file.write_all(&chunk)?;
-        }
+        let unfinished = self.write_unfinished(frozen)?;
         let bytes = unfinished.file.metadata()?.len();
         let file = Arc::clone(&unfinished.file);
         let stored = Stored { file, bytes, position, membership, digest };
@@ -138,14 +116,17 @@ impl SnapshotFiles {
         fs::create_dir_all(&aside)?;
         let index = frozen.position().map_or(0, |position| position.index);
         let name = format!("{index:020}-{:016x}.snapshot", frozen.digest().0);
-        let mut unfinished = self.begin()?;
-        for chunk in frozen.chunks() {
-            unfinished.file.write_all(&chunk)?;
-        }
+        let unfinished = self.write_unfinished(frozen)?;
         let path = aside.join(name);
         unfinished.finish(&path)?;
         keep_latest(&aside)?;
         Ok(path)
+    }
+
+    fn write_unfinished(&self, frozen: FrozenMachine) -> io::Result<Unfinished> {
+        let mut unfinished = self.begin()?;
+        frozen.chunks().try_for_each(|chunk| unfinished.file.write_all(&chunk))?;
+        Ok(unfinished)
     }
 
     /// A file to write a snapshot to.
@@ -159,18 +140,13 @@ impl SnapshotFiles {
 
     /// Makes a written snapshot the current one, unless a later one is.
     pub(super) fn adopt(&self, unfinished: Unfinished, stored: Stored) -> io::Result<()> {
-        let mut current = self.lock();
+        let mut current = lock(&self.inner.current);
         if current.as_ref().is_some_and(|current| stored.position < current.position) {
             return Ok(());
         }
         unfinished.finish(&self.inner.directory.join(CURRENT))?;
         *current = Some(stored);
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Stored>> {
-        // Its value is replaced as a whole, so a panic leaves no half of one.
-        self.inner.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -204,6 +180,12 @@ impl Drop for Unfinished {
 }
 
 impl Stored {
+    /// The snapshot of `machine` that is in `file`.
+    pub(super) fn of(machine: &Machine, file: Arc<File>, bytes: u64) -> Self {
+        let membership = machine.facts().membership.clone();
+        Self { file, bytes, position: machine.applied(), membership, digest: machine.digest() }
+    }
+
     /// The machine in it. Blocks.
     pub(super) fn restore(self) -> io::Result<Box<Machine>> {
         match restore(self.file) {
@@ -235,14 +217,7 @@ fn restore(file: Arc<File>) -> Result<(Stored, Machine), SnapshotFileFault> {
         restore.push(buffer.get(..read).unwrap_or_default()).map_err(SnapshotFileFault::Damaged)?;
     }
     let machine = restore.finish().map_err(SnapshotFileFault::Damaged)?;
-    let stored = Stored {
-        file,
-        bytes,
-        position: machine.applied(),
-        membership: machine.facts().membership.clone(),
-        digest: machine.digest(),
-    };
-    Ok((stored, machine))
+    Ok((Stored::of(&machine, file, bytes), machine))
 }
 
 fn prepare(directory: &Path) -> io::Result<()> {
@@ -259,18 +234,11 @@ fn prepare(directory: &Path) -> io::Result<()> {
     sync_directory(directory)
 }
 
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    // The parent of a relative path of one part is empty.
-    let named = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
-    File::open(named)?.sync_all()
-}
-
 /// Removes all but the latest snapshots in `aside`.
 fn keep_latest(aside: &Path) -> io::Result<()> {
-    let mut paths: Vec<PathBuf> =
-        fs::read_dir(aside)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+    let mut paths = list(aside, "")?;
     paths.sort();
-    for path in paths.iter().rev().skip(ASIDE_KEPT) {
+    for path in paths.iter().rev().skip(ASIDE_MAX) {
         fs::remove_file(path)?;
     }
     Ok(())

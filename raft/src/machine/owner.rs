@@ -1,19 +1,19 @@
 //! The only writer of a machine: applies an entry, publishes the state, then notifies the listener.
 
-use std::{
-    any::Any,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use convoy_prefix_index::{Origin, Sequence, SnapshotRoom};
+use openraft::EntryPayload;
 
 use super::{
     Applied, FrozenMachine, LogPosition, Machine, MachineDigest, Membership, StopCause, Stopped,
-    audit::{CHECKPOINTS_KEPT, Checkpoint, DIGEST_EVERY_ENTRIES},
+    audit::{CHECKPOINTS_MAX, Checkpoint, DIGEST_EVERY_ENTRIES},
     published::{MachineReader, PublishedMachine, Publisher},
 };
-use crate::types::Payload;
+use crate::{
+    panics::caught,
+    types::{Entry, Payload},
+};
 
 /// Receives the outcomes of entries, in order, on the applier's thread, after the state was published. It must not
 /// block.
@@ -29,20 +29,6 @@ pub enum ApplyNotice<'a> {
     Installed { applied: Option<LogPosition>, origins: &'a [(Origin, Sequence)] },
     /// An entry could not be applied, and no later one will be.
     Stopped(&'a Stopped),
-}
-
-/// A committed entry, as a machine needs it.
-#[derive(Clone, Debug)]
-pub(super) struct Committed {
-    pub(super) position: LogPosition,
-    pub(super) content: OwnedContent,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum OwnedContent {
-    Blank,
-    Batch(Payload),
-    Membership(Membership),
 }
 
 /// A snapshot is due when the log has grown by this since the last one.
@@ -73,23 +59,23 @@ impl Owner {
     }
 
     /// Applies an entry, publishes, and notifies the listener. After a failure no entry is applied any more.
-    pub(super) fn apply(&mut self, entry: Committed) {
+    pub(super) fn apply(&mut self, entry: Entry) {
         if self.publisher.current().stopped.is_some() {
             return;
         }
-        let position = entry.position;
-        let guarded = catch_unwind(AssertUnwindSafe(|| {
+        let position = entry.log_id.into();
+        let guarded = caught(|| {
             let applied = self.carry_out(entry)?;
             self.publish(&applied);
             (self.listener)(ApplyNotice::Applied(&applied));
             Ok(())
-        }));
+        });
         match guarded {
             Ok(Ok(())) => {}
             Ok(Err(cause)) => self.stop(position, cause),
-            Err(panic) => {
+            Err(message) => {
                 self.inconsistent = true;
-                self.stop(position, StopCause::Panicked { message: message(&*panic) });
+                self.stop(position, StopCause::Panicked { message });
             }
         }
     }
@@ -126,15 +112,18 @@ impl Owner {
         (self.machine.applied(), self.machine.digest())
     }
 
-    fn carry_out(&mut self, entry: Committed) -> Result<Applied, StopCause> {
+    fn carry_out(&mut self, entry: Entry) -> Result<Applied, StopCause> {
         self.publisher.release(&mut self.machine);
-        let Committed { position, content } = entry;
-        match content {
-            OwnedContent::Blank => self.machine.pass(position)?,
-            OwnedContent::Membership(membership) => {
+        let position = entry.log_id.into();
+        match entry.payload {
+            EntryPayload::Blank => self.machine.pass(position)?,
+            EntryPayload::Membership(members) => {
+                let voters = members.get_joint_config().clone();
+                let names = members.nodes().map(|(&id, node)| (id, node.name.clone())).collect();
+                let membership = Membership { position: None, voters, names };
                 self.machine.apply_membership(position, membership)?;
             }
-            OwnedContent::Batch(Payload(bytes)) => {
+            EntryPayload::Normal(Payload(bytes)) => {
                 let applied = self.machine.apply_bytes(position, &bytes)?;
                 self.log_bytes += bytes.len() as u64;
                 return Ok(applied);
@@ -148,7 +137,7 @@ impl Owner {
         if applied.position.index.is_multiple_of(DIGEST_EVERY_ENTRIES) {
             let digest = self.machine.digest();
             let last = Checkpoint { position: applied.position, digest };
-            let dropped = (next.checkpoints.len() + 1).saturating_sub(CHECKPOINTS_KEPT);
+            let dropped = (next.checkpoints.len() + 1).saturating_sub(CHECKPOINTS_MAX);
             let kept = next.checkpoints.iter().skip(dropped).copied();
             next.checkpoints = kept.chain([last]).collect();
         }
@@ -166,19 +155,10 @@ impl Owner {
         let mut next = PublishedMachine::clone(&self.publisher.current());
         next.stopped = Some(Arc::clone(&stopped));
         self.publisher.publish(next);
-        let listener = &mut self.listener;
-        let notified = catch_unwind(AssertUnwindSafe(|| listener(ApplyNotice::Stopped(&stopped))));
-        if notified.is_err() {
+        if caught(|| (self.listener)(ApplyNotice::Stopped(&stopped))).is_err() {
             tracing::error!("the applier's listener panicked");
         }
     }
-}
-
-/// The message of a panic.
-fn message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    text.unwrap_or("no message").to_owned()
 }
 
 fn error_chain(error: &dyn std::error::Error) -> String {

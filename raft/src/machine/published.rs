@@ -96,11 +96,6 @@ impl MachineReader {
         self.published.load_full()
     }
 
-    /// Changes after every publication; its value is the last entry applied.
-    pub fn changes(&self) -> watch::Receiver<Option<LogPosition>> {
-        self.applied.clone()
-    }
-
     /// Waits until the entry at `index` is applied. False if the applier ends before.
     pub async fn reached(&self, index: u64) -> bool {
         let mut applied = self.applied.clone();

@@ -9,11 +9,27 @@
 //!
 //! The bytes hold the key of the block hashes: only the owner of a file with them may read it.
 
-use convoy_prefix_index::{Index, Restore, RestoreError, Snapshot, SnapshotChunks, SnapshotRoom};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    net::SocketAddr,
+    num::NonZeroU16,
+};
+
+use bincode::Options;
+use convoy_prefix_index::{Index, Restore, RestoreError, Snapshot, SnapshotRoom, Stamp};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{LogPosition, Machine, MachineDigest, Membership, record};
-use crate::batch::{SEMANTICS_KNOWN, Semantics};
+use super::{
+    AdmittedReplica, ClusterFacts, FormedCluster, LogPosition, Machine, MachineDigest, Membership,
+};
+use crate::{
+    batch::{SEMANTICS_KNOWN, Semantics},
+    binary::options,
+    identity::{ClusterId, DiskId, Generation, Lineage, ReplicaName},
+    types::ReplicaId,
+};
 
 /// The first bytes of a snapshot.
 const MAGIC: [u8; 4] = *b"CvMS";
@@ -84,6 +100,11 @@ impl MachineRestoreError {
 }
 
 impl Machine {
+    /// The digest of everything that replicas agree on, at this position.
+    pub fn digest(&self) -> MachineDigest {
+        digest_of(&encode_record(self), self)
+    }
+
     /// Copies the machine, to be encoded elsewhere while this one continues.
     pub fn freeze(&self) -> FrozenMachine {
         self.freeze_in(SnapshotRoom::default())
@@ -91,8 +112,8 @@ impl Machine {
 
     /// Copies the machine to memory that was allocated for it: see [`Index::snapshot_in`].
     pub fn freeze_in(&self, room: SnapshotRoom) -> FrozenMachine {
-        let record = record::encode(self);
-        let digest = record::digest_of(&record, self);
+        let record = encode_record(self);
+        let digest = digest_of(&record, self);
         let length = u32::try_from(DIGEST_BYTES + record.len()).expect("a record is short");
         let body: Vec<u8> = digest.0.to_le_bytes().into_iter().chain(record).collect();
         let mut head = Vec::with_capacity(HEAD_BYTES + body.len());
@@ -127,29 +148,8 @@ impl FrozenMachine {
 
     /// The snapshot's bytes, in chunks of at most [`SNAPSHOT_CHUNK_BYTES_MAX`].
     pub fn chunks(self) -> impl Iterator<Item = Vec<u8>> {
-        std::iter::once(self.head).chain(Lazily::Frozen(Box::new(self.index)))
-    }
-}
-
-/// Sorts the index's content only after the head has been taken.
-enum Lazily {
-    Frozen(Box<Snapshot>),
-    Chunks(Box<SnapshotChunks>),
-    Done,
-}
-
-impl Iterator for Lazily {
-    type Item = Vec<u8>;
-
-    fn next(&mut self) -> Option<Vec<u8>> {
-        *self = match std::mem::replace(self, Self::Done) {
-            Self::Frozen(snapshot) => Self::Chunks(Box::new(snapshot.chunks())),
-            other @ (Self::Chunks(_) | Self::Done) => other,
-        };
-        match self {
-            Self::Chunks(chunks) => chunks.next(),
-            Self::Frozen(_) | Self::Done => None,
-        }
+        // The index's content is sorted only after the head has been taken.
+        iter::once(self.head).chain(iter::once(self.index).flat_map(Snapshot::chunks))
     }
 }
 
@@ -157,7 +157,7 @@ impl Iterator for Lazily {
 #[derive(Debug, Default)]
 pub struct MachineRestore {
     head: Vec<u8>,
-    rest: Option<(MachineDigest, record::Rest)>,
+    rest: Option<(MachineDigest, DecodedRecord)>,
     index: Restore,
 }
 
@@ -189,7 +189,7 @@ impl MachineRestore {
         if !same_endpoints(&index, &rest) {
             return Err(MachineRestoreError::Endpoints);
         }
-        let record::Rest { applied, time, joined, facts } = rest;
+        let DecodedRecord { applied, time, joined, facts } = rest;
         let machine = Machine { index, facts, applied, time, joined };
         let found = machine.digest();
         if found == expected {
@@ -211,7 +211,7 @@ impl MachineRestore {
         let found = u16::from_le_bytes(*format);
         let Some(length) = rest.first_chunk::<4>() else { return Ok(HEAD_BYTES) };
         let bytes = u32::from_le_bytes(*length);
-        if (DIGEST_BYTES..=DIGEST_BYTES + record::RECORD_BYTES_MAX).contains(&(bytes as usize)) {
+        if (DIGEST_BYTES..=DIGEST_BYTES + RECORD_BYTES_MAX).contains(&(bytes as usize)) {
             Ok(HEAD_BYTES + bytes as usize)
         } else if found == FORMAT {
             Err(MachineRestoreError::Length { bytes })
@@ -220,7 +220,7 @@ impl MachineRestore {
         }
     }
 
-    fn read_head(&self) -> Result<(MachineDigest, record::Rest), MachineRestoreError> {
+    fn read_head(&self) -> Result<(MachineDigest, DecodedRecord), MachineRestoreError> {
         let truncated = || MachineRestoreError::Truncated { bytes: self.head.len() };
         let (head, body) = self.head.split_at_checked(HEAD_BYTES).ok_or_else(truncated)?;
         let found = u64::from_le_bytes(*head.last_chunk().ok_or_else(truncated)?);
@@ -235,7 +235,7 @@ impl MachineRestore {
             return Err(MachineRestoreError::Format { found: format });
         }
         let (digest, record) = body.split_first_chunk().ok_or_else(truncated)?;
-        let rest = record::decode(record).map_err(|what| MachineRestoreError::Record { what })?;
+        let rest = decode_record(record).map_err(|what| MachineRestoreError::Record { what })?;
         let found = rest.facts.semantics;
         if SEMANTICS_KNOWN < found {
             return Err(MachineRestoreError::Semantics { found });
@@ -244,10 +244,169 @@ impl MachineRestore {
     }
 }
 
-fn same_endpoints(index: &Index, rest: &record::Rest) -> bool {
+fn same_endpoints(index: &Index, rest: &DecodedRecord) -> bool {
     index.endpoints().map(|(endpoint, ..)| endpoint.address()).eq(rest.joined.keys().copied())
 }
 
 fn checksum(format: u16, body: &[u8]) -> u64 {
     xxh3_64_with_seed(body, format.into())
+}
+
+/// Bytes of a record: 4,096 endpoints and 256 replicas take a third of it.
+const RECORD_BYTES_MAX: usize = 1024 * 1024;
+
+/// All of a machine but its index, as bincode writes it. Equal machines give equal bytes: everything is in order.
+#[derive(Debug, Serialize, Deserialize)]
+struct MachineRecord {
+    applied: Option<PositionRecord>,
+    time: u64,
+    joined: BTreeMap<SocketAddr, u64>,
+    cluster: Option<ClusterRecord>,
+    replicas: BTreeMap<ReplicaId, (String, u128)>,
+    highest_id: ReplicaId,
+    semantics: u16,
+    membership: MembershipRecord,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct PositionRecord {
+    term: u64,
+    leader: ReplicaId,
+    index: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ClusterRecord {
+    id: u128,
+    pool: String,
+    declared_size: NonZeroU16,
+    generation: (u64, u64),
+    lineage: Lineage,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct MembershipRecord {
+    position: Option<PositionRecord>,
+    voters: Vec<BTreeSet<ReplicaId>>,
+    names: BTreeMap<ReplicaId, String>,
+}
+
+/// The content of a [`MachineRecord`].
+#[derive(Debug)]
+struct DecodedRecord {
+    applied: Option<LogPosition>,
+    time: Stamp,
+    joined: BTreeMap<SocketAddr, Stamp>,
+    facts: ClusterFacts,
+}
+
+/// The digest of a machine: the hash of its encoded record, seeded with the digest of its index.
+fn digest_of(record: &[u8], machine: &Machine) -> MachineDigest {
+    MachineDigest(xxh3_64_with_seed(record, machine.index.digest().0))
+}
+
+/// Encodes the record of a machine.
+fn encode_record(machine: &Machine) -> Vec<u8> {
+    let record = MachineRecord::of(machine);
+    options(RECORD_BYTES_MAX)
+        .serialize(&record)
+        .expect("what a machine holds is bounded, and has an encoding")
+}
+
+/// Decodes a record, or returns what is wrong with it.
+fn decode_record(bytes: &[u8]) -> Result<DecodedRecord, String> {
+    let record: MachineRecord =
+        options(RECORD_BYTES_MAX).deserialize(bytes).map_err(|fault| fault.to_string())?;
+    record.decoded().map_err(ToOwned::to_owned)
+}
+
+impl MachineRecord {
+    fn of(machine: &Machine) -> Self {
+        let ClusterFacts { cluster, replicas, highest_id, semantics, membership } = &machine.facts;
+        let replicas = replicas.iter().map(|(&id, admitted)| {
+            let AdmittedReplica { name, disk } = admitted;
+            (id, (name.to_string(), disk.0))
+        });
+        Self {
+            applied: machine.applied.map(Into::into),
+            time: machine.time.0,
+            joined: machine.joined.iter().map(|(&address, stamp)| (address, stamp.0)).collect(),
+            cluster: cluster.as_ref().map(Into::into),
+            replicas: replicas.collect(),
+            highest_id: *highest_id,
+            semantics: semantics.0,
+            membership: MembershipRecord {
+                position: membership.position.map(Into::into),
+                voters: membership.voters.clone(),
+                names: membership.names.clone(),
+            },
+        }
+    }
+
+    fn decoded(self) -> Result<DecodedRecord, &'static str> {
+        let replicas = self.replicas.into_iter().map(|(id, (name, disk))| {
+            let name = ReplicaName::new(name).map_err(|_| "an invalid replica name")?;
+            Ok((id, AdmittedReplica { name, disk: DiskId(disk) }))
+        });
+        let facts = ClusterFacts {
+            cluster: self.cluster.map(TryInto::try_into).transpose()?,
+            replicas: replicas.collect::<Result<_, &'static str>>()?,
+            highest_id: self.highest_id,
+            semantics: Semantics(self.semantics),
+            membership: Membership {
+                position: self.membership.position.map(Into::into),
+                voters: self.membership.voters,
+                names: self.membership.names,
+            },
+        };
+        Ok(DecodedRecord {
+            applied: self.applied.map(Into::into),
+            time: Stamp(self.time),
+            joined: self.joined.into_iter().map(|(at, stamp)| (at, Stamp(stamp))).collect(),
+            facts,
+        })
+    }
+}
+
+impl From<LogPosition> for PositionRecord {
+    fn from(LogPosition { term, leader, index }: LogPosition) -> Self {
+        Self { term, leader, index }
+    }
+}
+
+impl From<PositionRecord> for LogPosition {
+    fn from(PositionRecord { term, leader, index }: PositionRecord) -> Self {
+        Self { term, leader, index }
+    }
+}
+
+impl From<&FormedCluster> for ClusterRecord {
+    fn from(cluster: &FormedCluster) -> Self {
+        let Generation { number, random } = cluster.generation;
+        Self {
+            id: cluster.id.0,
+            pool: cluster.pool.clone(),
+            declared_size: cluster.declared_size,
+            generation: (number, random),
+            lineage: cluster.lineage.clone(),
+        }
+    }
+}
+
+impl TryFrom<ClusterRecord> for FormedCluster {
+    type Error = &'static str;
+
+    fn try_from(record: ClusterRecord) -> Result<Self, &'static str> {
+        let (number, random) = record.generation;
+        if !record.lineage.is_bounded() {
+            return Err("a lineage that is too long");
+        }
+        Ok(Self {
+            id: ClusterId(record.id),
+            pool: record.pool,
+            declared_size: record.declared_size,
+            generation: Generation { number, random },
+            lineage: record.lineage,
+        })
+    }
 }

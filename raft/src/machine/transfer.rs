@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     LogPosition, Machine, MachineDigest, MachineRestore, MachineRestoreError,
@@ -38,7 +38,7 @@ struct ReceivedSnapshot {
     machine: Box<Machine>,
     unfinished: Unfinished,
     /// Held until the machine is installed or dropped, since it takes the memory of a second index.
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Why a snapshot from another replica was not accepted.
@@ -50,8 +50,6 @@ pub enum ReceiveError {
     Damaged { bytes: u64, source: MachineRestoreError },
     #[error("the snapshot has more than {SNAPSHOT_BYTES_MAX} bytes")]
     TooLarge,
-    #[error("the snapshot's sender was cut off after {bytes} bytes")]
-    CutOff { bytes: u64 },
 }
 
 impl SnapshotData {
@@ -112,16 +110,6 @@ impl Outgoing {
         self.at += chunk.len() as u64;
         Ok(Some(chunk.into()))
     }
-
-    /// Sends all chunks, and blocks while the channel is full. False if the receiver is gone.
-    pub fn send_all(mut self, chunks: &mpsc::Sender<Bytes>) -> io::Result<bool> {
-        while let Some(chunk) = self.next_chunk()? {
-            if chunks.blocking_send(chunk).is_err() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
 }
 
 /// A snapshot that is being received. Dropping it discards it.
@@ -130,13 +118,13 @@ pub struct Incoming {
     unfinished: Unfinished,
     restore: MachineRestore,
     bytes: u64,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Incoming {
-    pub(super) fn begin(files: &SnapshotFiles, place: OwnedSemaphorePermit) -> io::Result<Self> {
+    pub(super) fn begin(files: &SnapshotFiles, permit: OwnedSemaphorePermit) -> io::Result<Self> {
         let (unfinished, restore) = (files.begin()?, MachineRestore::new());
-        Ok(Self { unfinished, restore, bytes: 0, place })
+        Ok(Self { unfinished, restore, bytes: 0, permit })
     }
 
     /// Adds the next bytes. Blocks for as long as the disk takes, and to restore: a few milliseconds for a chunk.
@@ -153,31 +141,10 @@ impl Incoming {
 
     /// The snapshot, once all bytes were pushed; whole, and not installed yet.
     pub fn finish(self) -> Result<SnapshotData, ReceiveError> {
-        let Self { unfinished, restore, bytes, place } = self;
+        let Self { unfinished, restore, bytes, permit } = self;
         let machine = restore.finish().map_err(|source| ReceiveError::Damaged { bytes, source })?;
-        let stored = Stored {
-            file: Arc::clone(&unfinished.file),
-            bytes,
-            position: machine.applied(),
-            membership: machine.facts().membership.clone(),
-            digest: machine.digest(),
-        };
-        let received = ReceivedSnapshot { machine: Box::new(machine), unfinished, _place: place };
+        let stored = Stored::of(&machine, Arc::clone(&unfinished.file), bytes);
+        let received = ReceivedSnapshot { machine: Box::new(machine), unfinished, _permit: permit };
         Ok(SnapshotData { stored, received: Some(received) })
-    }
-
-    /// Receives all chunks, and blocks for each. The sender closes the channel after the last; `None` in its place
-    /// means that the sender was cut off.
-    pub fn receive_all(
-        mut self,
-        mut chunks: mpsc::Receiver<Option<Bytes>>,
-    ) -> Result<SnapshotData, ReceiveError> {
-        while let Some(chunk) = chunks.blocking_recv() {
-            let Some(chunk) = chunk else {
-                return Err(ReceiveError::CutOff { bytes: self.bytes });
-            };
-            self.push(&chunk)?;
-        }
-        self.finish()
     }
 }

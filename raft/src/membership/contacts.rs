@@ -27,7 +27,7 @@ struct LogProgress {
 struct Contact {
     at: Duration,
     /// The address where it responded last, if it was called.
-    place: Option<Address>,
+    address: Option<Address>,
     succeeded: bool,
 }
 
@@ -37,18 +37,18 @@ impl Contacts {
         Self { since: now, last: BTreeMap::new(), progress: BTreeMap::new() }
     }
 
-    /// `id` responded at `place`, or sent a request itself.
-    pub fn heard(&mut self, now: Duration, id: ReplicaId, place: Option<&Address>) {
-        let before = self.last.remove(&id).and_then(|contact| contact.place);
-        let place = place.cloned().or(before);
-        self.last.insert(id, Contact { at: now, place, succeeded: false });
+    /// `id` responded at `address`, or sent a request itself.
+    pub fn heard(&mut self, now: Duration, id: ReplicaId, address: Option<&Address>) {
+        let before = self.last.remove(&id).and_then(|contact| contact.address);
+        let address = address.cloned().or(before);
+        self.last.insert(id, Contact { at: now, address, succeeded: false });
     }
 
-    /// Another replica with the name of `id` responded at `place`. Two processes do not share an address, so if `id`
+    /// Another replica with the name of `id` responded at `address`. Two processes do not share an address, so if `id`
     /// was there, it is gone, however recently it was heard.
-    pub fn succeeded(&mut self, id: ReplicaId, place: &Address) {
+    pub fn succeeded(&mut self, id: ReplicaId, address: &Address) {
         if let Some(contact) = self.last.get_mut(&id) {
-            contact.succeeded |= contact.place.as_ref() == Some(place);
+            contact.succeeded |= contact.address.as_ref() == Some(address);
         }
     }
 
@@ -71,11 +71,11 @@ impl Contacts {
         &self,
         now: Duration,
         id: ReplicaId,
-        limits: &MembershipTimeouts,
+        timeouts: &MembershipTimeouts,
     ) -> Presence {
         let stuck = self.progress.get(&id).map(|known| now.saturating_sub(known.at));
-        match self.presence(now, id, limits) {
-            Presence::Live => match stuck.filter(|stuck| limits.live <= *stuck) {
+        match self.presence(now, id, timeouts) {
+            Presence::Live => match stuck.filter(|stuck| timeouts.live <= *stuck) {
                 Some(stuck) => Presence::Silent(stuck),
                 None => Presence::Live,
             },
@@ -83,10 +83,15 @@ impl Contacts {
         }
     }
 
-    pub fn presence(&self, now: Duration, id: ReplicaId, limits: &MembershipTimeouts) -> Presence {
+    pub fn presence(
+        &self,
+        now: Duration,
+        id: ReplicaId,
+        timeouts: &MembershipTimeouts,
+    ) -> Presence {
         let last = self.last.get(&id);
         let silent = now.saturating_sub(last.map_or(self.since, |contact| contact.at));
-        if last.is_some_and(|contact| !contact.succeeded) && silent < limits.live {
+        if last.is_some_and(|contact| !contact.succeeded) && silent < timeouts.live {
             Presence::Live
         } else {
             Presence::Silent(silent)

@@ -3,6 +3,8 @@
 //! Bytes are `[format, body]`, the body encoded by bincode with fixed integers. Decoding is total and takes memory in
 //! proportion to the bytes at hand.
 
+use std::fmt;
+
 use bincode::Options as _;
 use bytes::Bytes;
 use openraft::raft::{
@@ -13,6 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     batch::BATCH_BYTES_MAX,
+    binary::options,
     forming,
     identity::{Generation, ReplicaName, Seat},
     membership::{Application, NotAdmitted},
@@ -40,8 +43,8 @@ pub enum WireError {
     Empty,
     #[error("format {0}, where this version reads {FORMAT}")]
     Format(u8),
-    #[error("{bytes} bytes are more than {limit}")]
-    TooLong { bytes: usize, limit: usize },
+    #[error("{bytes} bytes are more than {bytes_max}")]
+    TooLong { bytes: usize, bytes_max: usize },
     #[error("{0}")]
     Body(String),
     #[error("received a {found} instead of a {expected}")]
@@ -134,6 +137,11 @@ pub(crate) enum QuestionRefused {
     Failed(String),
 }
 
+/// The refusal of a request that failed for this reason.
+pub(crate) fn failed(why: impl fmt::Display) -> QuestionRefused {
+    QuestionRefused::Failed(why.to_string())
+}
+
 /// The first frame of [`super::Lane::Entries`], and then the requests.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum EntriesFrame {
@@ -179,37 +187,33 @@ pub(crate) enum ProposalAnswer {
     Refused(QuestionRefused),
 }
 
-fn options(limit: usize) -> impl bincode::Options {
-    bincode::DefaultOptions::new()
-        .with_fixint_encoding()
-        .with_limit(limit.saturating_sub(1) as u64)
-        .reject_trailing_bytes()
-}
-
-/// Encodes a message of at most `limit` bytes.
-pub(crate) fn encode<T: Serialize>(message: &T, limit: usize) -> Result<Bytes, WireError> {
+/// Encodes a message of at most `bytes_max` bytes.
+pub(crate) fn encode<T: Serialize>(message: &T, bytes_max: usize) -> Result<Bytes, WireError> {
     let mut bytes = vec![FORMAT];
-    match options(limit).serialize_into(&mut bytes, message) {
+    match options(bytes_max.saturating_sub(1)).serialize_into(&mut bytes, message) {
         Ok(()) => Ok(bytes.into()),
         Err(fault) if matches!(*fault, bincode::ErrorKind::SizeLimit) => {
             let needed = bincode::serialized_size(message).unwrap_or(u64::MAX);
-            Err(WireError::TooLong { bytes: usize::try_from(needed).unwrap_or(usize::MAX), limit })
+            Err(WireError::TooLong {
+                bytes: usize::try_from(needed).unwrap_or(usize::MAX),
+                bytes_max,
+            })
         }
         Err(fault) => Err(WireError::Body(fault.to_string())),
     }
 }
 
-/// Decodes a message of at most `limit` bytes.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, WireError> {
-    if limit < bytes.len() {
-        return Err(WireError::TooLong { bytes: bytes.len(), limit });
+/// Decodes a message of at most `bytes_max` bytes.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], bytes_max: usize) -> Result<T, WireError> {
+    if bytes_max < bytes.len() {
+        return Err(WireError::TooLong { bytes: bytes.len(), bytes_max });
     }
     let (&format, body) = bytes.split_first().ok_or(WireError::Empty)?;
     if format != FORMAT {
         return Err(WireError::Format(format));
     }
     // Lengths in the body are trusted no further than the bytes at hand.
-    options(body.len() + 1).deserialize(body).map_err(|fault| WireError::Body(fault.to_string()))
+    options(body.len()).deserialize(body).map_err(|fault| WireError::Body(fault.to_string()))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use convoy_raft::machine::{
     LogPosition, MachineDigest,
-    audit::{Audit, AuditDuty, AuditVerdict, CHECKPOINTS_KEPT, Checkpoint, DIGEST_EVERY_ENTRIES},
+    audit::{Audit, AuditDuty, AuditVerdict, CHECKPOINTS_MAX, Checkpoint, DIGEST_EVERY_ENTRIES},
 };
 
 use crate::replay::for_seeds;
@@ -115,7 +115,7 @@ fn reports_are_bounded_and_only_fixed_positions_count() {
         audit.report(1, checkpoint(number, number));
     }
     // Older than the reports that are kept, so it cannot be compared.
-    audit.report(2, checkpoint(99 - CHECKPOINTS_KEPT as u64, 0));
+    audit.report(2, checkpoint(99 - CHECKPOINTS_MAX as u64, 0));
     let mut between = checkpoint(99, 0);
     between.position.index += 1;
     audit.report(2, between);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use convoy_raft::{
-    forming::{Forming, FormingEvent, FormingRecord, FormingTimeouts, Settings},
+    forming::{Forming, FormingEvent, FormingRecord, FormingSettings, FormingTimeouts},
     identity::{ClusterId, DiskId, Generation, Lineage, ReplicaName, Seat},
 };
 
@@ -257,14 +257,14 @@ fn whatever_was_wiped_all_end_in_one_cluster() {
 
 #[test]
 fn a_log_that_is_slow_to_open_is_not_given_up_at_once() {
-    let limits = FormingTimeouts { unled: Duration::from_secs(1), ..FormingTimeouts::default() };
+    let timeouts = FormingTimeouts { unled: Duration::from_secs(1), ..FormingTimeouts::default() };
     let name = ReplicaName::new("alone").unwrap();
-    let settings = Settings { name, pool: "pool".to_owned(), declared: 1, limits };
+    let settings = FormingSettings { name, pool: "pool".to_owned(), declared: 1, timeouts };
     let record = FormingRecord::of_empty_disk(DiskId(1));
     let mut forming = Forming::new(settings, record, fastrand::Rng::with_seed(1));
     let (cluster, generation) = (ClusterId(1), Generation { number: 1, random: 1 });
     let seat = Seat { cluster, generation, id: 1, declared: 1, lineage: Lineage::default() };
     forming.step(Duration::ZERO, FormingEvent::Founded(seat));
     assert!(!forming.status(Duration::from_secs(5)).willing);
-    assert!(forming.status(limits.promise).willing);
+    assert!(forming.status(timeouts.promise).willing);
 }

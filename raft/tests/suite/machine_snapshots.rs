@@ -75,12 +75,12 @@ fn parts(whole: &[u8]) -> (&[u8], &[u8], &[u8]) {
 }
 
 /// Encodes a snapshot with valid checksums and, if the index has this digest, a valid digest.
-fn written(record: &[u8], index: (&[u8], Digest)) -> Vec<u8> {
-    let digest = xxh3_64_with_seed(record, index.1.0).to_le_bytes();
+fn written(record: &[u8], index: &[u8], of_index: Digest) -> Vec<u8> {
+    let digest = xxh3_64_with_seed(record, of_index.0).to_le_bytes();
     let body = [&digest, record].concat();
     let (length, checksum) = (body.len() as u32, xxh3_64_with_seed(&body, 1));
     let head = [b"CvMS", &1u16.to_le_bytes()[..], &length.to_le_bytes(), &checksum.to_le_bytes()];
-    [&head.concat(), &body[..], index.0].concat()
+    [&head.concat(), &body[..], index].concat()
 }
 
 #[test]
@@ -89,11 +89,11 @@ fn a_record_and_an_index_of_different_machines_are_no_snapshot() {
     let (other, _) = after(&[(1, &[form(1), join(1)]), (2, &[])]);
     let (whole, others) = (bytes(&machine), bytes(&other));
     let (_, record, index) = parts(&whole);
-    assert_eq!(written(record, (index, machine.index().digest())), whole);
+    assert_eq!(written(record, index, machine.index().digest()), whole);
     let (_, record, _) = parts(&others);
-    let lie = written(record, (index, other.index().digest()));
+    let lie = written(record, index, other.index().digest());
     assert_eq!(restore(&lie).unwrap_err(), MachineRestoreError::Endpoints);
-    let lie = written(record, (index, machine.index().digest()));
+    let lie = written(record, index, machine.index().digest());
     assert_eq!(restore(&lie).unwrap_err(), MachineRestoreError::Endpoints);
 }
 
@@ -110,7 +110,7 @@ fn no_record_is_trusted() {
             let at = random.usize(..record.len());
             record[at] = if random.bool() { 0xff } else { random.u8(..) };
         }
-        let lie = written(&record, (index, machine.index().digest()));
+        let lie = written(&record, index, machine.index().digest());
         if let Ok(restored) = restore(&lie) {
             assert_eq!(bytes(&restored), lie);
         }

@@ -51,7 +51,8 @@ fn config(
     peers: Option<Peers>,
     net: &SimulatedNetwork,
     directory: &Path,
-    (of, merger): (u16, &Merger),
+    of: u16,
+    merger: &Merger,
 ) -> Config {
     let timing = ClusterTiming {
         heartbeat: Duration::from_millis(50),
@@ -93,7 +94,7 @@ fn run_with(
     of: u16,
 ) -> (Cluster, JoinHandle<()>) {
     let merger = Merger::new(now);
-    let config = config(peers, net, directory, (of, &merger));
+    let config = config(peers, net, directory, of, &merger);
     let (cluster, driver) = start(config).unwrap();
     net.listen(address(of), Arc::new(cluster.clone()));
     #[expect(clippy::disallowed_methods, reason = "the test supervises it")]
@@ -249,7 +250,7 @@ async fn what_a_newer_version_wrote_is_left_as_it_is() {
         fs::write(&path, &bytes).unwrap();
 
         let merger = Merger::new(now);
-        let (_cluster, driver) = start(config(None, &net, directory.path(), (0, &merger))).unwrap();
+        let (_cluster, driver) = start(config(None, &net, directory.path(), 0, &merger)).unwrap();
         let fault = driver.run.await.unwrap_err();
         assert_eq!(fault.remedy(), OpenRemedy::Temporary, "{fault:?}");
         assert_eq!(fs::read(&path).unwrap(), bytes, "{part}");

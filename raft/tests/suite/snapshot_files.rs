@@ -2,7 +2,6 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-use bytes::Bytes;
 use convoy_prefix_index::Stamp;
 use convoy_raft::{
     batch::{BATCH_BYTES_MAX, Batch, HELD_HASHES_MAX, Item, SightedBlocks, SightingItem},
@@ -13,7 +12,6 @@ use convoy_raft::{
     },
 };
 use openraft::{RaftSnapshotBuilder, storage::RaftStateMachine};
-use tokio::sync::mpsc;
 
 use crate::{
     appliers::Fixture,
@@ -107,7 +105,6 @@ async fn a_damaged_snapshot_is_reported_with_its_path_and_position() {
     let fault = Applier::start(folder.path(), Threads::None, Box::new(|_| ())).unwrap_err();
     let ApplierStartError::Snapshots(fault) = fault else { panic!("{fault}") };
     assert!(fault.to_string().contains("current.snapshot"), "{fault}");
-    assert!(fault.remedy().contains("join again"));
     let SnapshotOpenError::Damaged { source: MachineRestoreError::Index(place), .. } = fault else {
         panic!("{fault}")
     };
@@ -167,25 +164,19 @@ async fn snapshots_are_counted_where_they_are_written_and_where_they_are_install
 }
 
 #[tokio::test]
-async fn a_fast_sender_waits_for_a_slow_receiver() {
+async fn a_snapshot_is_received_in_pieces_of_any_size() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut sender = used(from.path(), 5).await;
     let snapshot = cut(&mut sender).await;
     let receiver = Fixture::open(to.path());
-    let incoming = receiver.applier.incoming().unwrap();
-    let (read, mut reads) = mpsc::channel(1);
-    let (network, arrivals) = mpsc::channel(1);
-    let outgoing = snapshot.outgoing();
-    let sends = std::thread::spawn(move || outgoing.send_all(&read).unwrap());
-    let taken = std::thread::spawn(move || incoming.receive_all(arrivals));
-    while let Some(chunk) = reads.recv().await {
+    let mut incoming = receiver.applier.incoming().unwrap();
+    let mut outgoing = snapshot.outgoing();
+    while let Some(chunk) = outgoing.next_chunk().unwrap() {
         for piece in chunk.chunks(100) {
-            network.send(Some(Bytes::copy_from_slice(piece))).await.unwrap();
+            incoming.push(piece).unwrap();
         }
     }
-    drop(network);
-    assert!(sends.join().unwrap());
-    assert_eq!(taken.join().unwrap().unwrap().digest(), snapshot.digest());
+    assert_eq!(incoming.finish().unwrap().digest(), snapshot.digest());
 }
 
 #[tokio::test]
@@ -204,12 +195,9 @@ async fn a_damaged_or_cut_transfer_changes_nothing() {
     let mut flipped = chunk.to_vec();
     flipped[chunk.len() / 2] ^= 4;
     assert!(matches!(receive(&flipped), Err(ReceiveError::Damaged { .. })));
-    let (network, arrivals) = mpsc::channel(2);
-    network.send(Some(chunk)).await.unwrap();
-    network.send(None).await.unwrap();
-    let incoming = receiver.applier.incoming().unwrap();
-    let cut = std::thread::spawn(move || incoming.receive_all(arrivals)).join().unwrap();
-    assert!(matches!(cut, Err(ReceiveError::CutOff { .. })));
+    let mut cut_off = receiver.applier.incoming().unwrap();
+    cut_off.push(&chunk).unwrap();
+    drop(cut_off);
     assert_eq!(names(to.path()), [""; 0]);
     assert_eq!(receiver.applier.reading().load().applied, None);
 }

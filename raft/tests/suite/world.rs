@@ -129,23 +129,23 @@ impl World {
         world
     }
 
-    /// Has a replica declare another number of replicas, from its next start on.
+    /// Makes a replica declare another number of replicas, from its next start on.
     pub(crate) fn declare(&mut self, of: usize, declared: u16) {
         self.declared_otherwise.insert(of, declared);
     }
 
-    /// Has all replicas declare another number of replicas, from their next start on.
+    /// Makes all replicas declare another number of replicas, from their next start on.
     pub(crate) fn declare_all(&mut self, declared: u16) {
         (self.declared, self.laws.declared) = (declared, declared);
     }
 
     pub(crate) fn start(&mut self, of: usize) {
         let declared = self.declared_otherwise.get(&of).copied().unwrap_or(self.declared);
-        let settings = forming::Settings {
+        let settings = forming::FormingSettings {
             name: self.replicas[of].name.clone(),
             pool: "pool".into(),
             declared,
-            limits: FORMING,
+            timeouts: FORMING,
         };
         let random = fastrand::Rng::with_seed(self.random.u64(..));
         let replica = &mut self.replicas[of];

@@ -15,10 +15,10 @@ fn a_message_is_read_as_it_was_written() {
 #[test]
 fn a_message_that_is_too_long_is_neither_written_nor_read() {
     let frame = SnapshotFrame::Chunk(Bytes::from(vec![7; 1000]));
-    assert!(matches!(encode(&frame, 1000), Err(WireError::TooLong { limit: 1000, .. })));
+    assert!(matches!(encode(&frame, 1000), Err(WireError::TooLong { bytes_max: 1000, .. })));
     let bytes = encode(&frame, FRAME_BYTES_MAX).unwrap();
     let refused = decode::<SnapshotFrame>(&bytes, 1000);
-    assert!(matches!(refused, Err(WireError::TooLong { limit: 1000, .. })));
+    assert!(matches!(refused, Err(WireError::TooLong { bytes_max: 1000, .. })));
 }
 
 #[test]

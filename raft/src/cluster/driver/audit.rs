@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use futures_util::{FutureExt, future::BoxFuture};
 
-use super::{ReplicaDriver, Storage, data_directory::DataDirectory, state::WorkDone};
+use super::{ReplicaDriver, WorkDone};
 use crate::{
+    cluster::{Storage, data_directory::DataDirectory},
     forming::FormingEvent,
     machine::{
         Applier, LogPosition, MachineDigest, Threads,
-        audit::{AuditDuty, CHECKPOINTS_KEPT, Checkpoint},
+        audit::{AuditDuty, CHECKPOINTS_MAX, Checkpoint},
     },
     types::ReplicaId,
 };
@@ -58,12 +59,11 @@ impl<S: Storage> ReplicaDriver<S> {
         let mut live = BTreeSet::from([own]);
         let mut reports = Vec::new();
         for &id in members.iter().filter(|&&id| id != own) {
-            let peer = self.peers.values().find(|peer| self.has_seat(&peer.hello, id));
-            let Some(hello) = peer.map(|peer| &peer.hello) else { continue };
+            let Some(hello) = self.peer_with_seat(id).map(|peer| &peer.hello) else { continue };
             if hello.applies {
                 live.insert(id);
             }
-            let digests = hello.digests.iter().take(CHECKPOINTS_KEPT);
+            let digests = hello.digests.iter().take(CHECKPOINTS_MAX);
             reports.extend(digests.map(|&(index, digest)| (id, index, MachineDigest(digest))));
         }
         for (id, index, digest) in reports {
@@ -72,7 +72,7 @@ impl<S: Storage> ReplicaDriver<S> {
             self.audit.report(id, Checkpoint { position, digest });
         }
         if let Some(current) = &self.current {
-            for checkpoint in current.applier.reading().load().checkpoints.iter() {
+            for checkpoint in current.published().checkpoints.iter() {
                 self.audit.report(own, *checkpoint);
             }
         }
@@ -81,11 +81,11 @@ impl<S: Storage> ReplicaDriver<S> {
 }
 
 async fn set_aside(applier: Applier, home: DataDirectory, threads: Threads) -> WorkDone {
-    let kept = match applier.set_aside().await {
-        Ok(path) => threads.run(move || home.keep_aside(&path)).await.and_then(|kept| kept),
-        Err(fault) => Err(fault),
+    let keeping = async {
+        let path = applier.set_aside().await?;
+        threads.run_io(move || home.keep_aside(&path)).await
     };
-    match kept {
+    match keeping.await {
         Ok(path) => tracing::error!(path = %path.display(), "kept the state that differed"),
         Err(fault) => tracing::error!(%fault, "cannot keep the state that differed"),
     }

@@ -1,6 +1,6 @@
 //! Replaces a leader whose process is gone, without waiting for an election timeout.
 //!
-//! A silent leader may be slow, and gets its time ([`ClusterTiming`](super::ClusterTiming)). If the leader's machine
+//! A silent leader may be slow, and gets its time ([`ClusterTiming`](crate::cluster::ClusterTiming)). If the leader's machine
 //! reports that no process listens on its port, the leader is gone. A replica that finds this votes for others from
 //! then on, and asks for votes itself. A majority has to find it within one term, so a single replica that cannot reach
 //! the leader does not depose it.
@@ -9,8 +9,12 @@ use std::collections::BTreeSet;
 
 use openraft::raft::TransferLeaderRequest;
 
-use super::{DriverError, ReplicaDriver, Storage, state::FAST_PROBES_MAX, status::Metrics};
-use crate::{identity::ReplicaName, peers::Address};
+use super::{FAST_PROBES_MAX, ReplicaDriver, status::Metrics};
+use crate::{
+    cluster::{DriverError, Storage},
+    identity::ReplicaName,
+    peers::Address,
+};
 
 impl<S: Storage> ReplicaDriver<S> {
     /// Asks for votes if the leader's address was found vacant.
@@ -45,7 +49,7 @@ impl<S: Storage> ReplicaDriver<S> {
         let leader = metrics.current_leader.filter(|&leader| leader != metrics.id)?;
         let node = metrics.membership_config.membership().get_node(&leader)?;
         let name = ReplicaName::new(node.name.clone()).ok()?;
-        let left = self.shared.book().address_of(&name).is_some_and(|at| vacant.contains(at));
+        let left = self.shared.links.book().address_of(&name).is_some_and(|at| vacant.contains(at));
         (left && !self.peers.contains_key(&name)).then_some(name)
     }
 }

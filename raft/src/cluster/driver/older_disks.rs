@@ -5,12 +5,12 @@
 //! latest, so it never continues the log that it finds at its start. Several such voters are noticed by a replica that has
 //! what they forgot. In both cases the state goes on in another log: see [`FormingEvent::Doubted`].
 
-use std::cmp::Ordering;
-
-use openraft::{async_runtime::WatchReceiver as _, raft::AppendEntriesRequest};
-
-use super::{DriverCommand, DriverError, ReplicaDriver, Seated, SharedCluster, Storage};
-use crate::{forming::FormingEvent, machine::LogPosition, transport::wire::Hello, types::Types};
+use super::ReplicaDriver;
+use crate::{
+    cluster::{DriverError, Storage},
+    forming::FormingEvent,
+    transport::wire::Hello,
+};
 
 impl<S: Storage> ReplicaDriver<S> {
     /// Compares this replica's log with what the others said in a round of probes.
@@ -67,32 +67,4 @@ impl<S: Storage> ReplicaDriver<S> {
         }
         Ok(())
     }
-}
-
-impl SharedCluster {
-    /// Whether `request` is of a leader that lacks what this replica has applied. The driver is told of it.
-    pub(super) fn notices_fork(
-        &self,
-        seated: &Seated,
-        request: &AppendEntriesRequest<Types>,
-    ) -> bool {
-        let Some(applied) = seated.applier.reading().load().applied else { return false };
-        let ids = request.entries.iter().map(|entry| entry.log_id);
-        let mut ids = request.prev_log_id.into_iter().chain(ids);
-        // A leader that was deposed may have other entries, which were never committed.
-        let is_fork = ids.any(|id| !are_of_one_log(id.into(), applied))
-            && applied.term <= request.vote.leader_id.term
-            && seated.raft.metrics().borrow_watched().vote <= request.vote;
-        if is_fork {
-            // If the driver is busy, the leader's next attempt tells it.
-            let _later = self.commands.try_send(DriverCommand::Forked(seated.seat.generation));
-        }
-        is_fork
-    }
-}
-
-/// Along a log, no entry is of an earlier leader than the one before it.
-fn are_of_one_log(one: LogPosition, other: LogPosition) -> bool {
-    let by_leader = (one.term, one.leader).cmp(&(other.term, other.leader));
-    by_leader == Ordering::Equal || by_leader == one.index.cmp(&other.index)
 }

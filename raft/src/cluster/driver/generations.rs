@@ -1,20 +1,20 @@
 //! Starting a generation, and joining one of another leader.
 
-use std::{num::NonZeroU16, path::PathBuf, sync::Arc};
+use std::{error::Error, num::NonZeroU16, path::PathBuf, sync::Arc};
 
 use convoy_prefix_index::Endpoint;
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 use tracing::Instrument as _;
 
-use super::{
-    ReplicaDriver, SharedCluster, Storage,
-    data_directory::DataDirectory,
-    leader_link::{self, aged, propose_again, sightings},
-    state::{OpenSeat, WorkDone},
-};
+use super::{OpenSeat, ReplicaDriver, WorkDone};
 use crate::{
     batch::{BATCH_ITEMS_MAX, Batch, EndpointChange, Formed, Item, SEMANTICS_FIRST},
+    cluster::{
+        SharedCluster, Storage,
+        data_directory::DataDirectory,
+        leader_link::{self, aged, propose_again, sightings},
+    },
     forming::{FormingEvent, Offer},
     identity::{ClusterId, DiskId, Generation, ReplicaName, Seat},
     machine::{Applier, Founder, IndexedEndpoints, LogPosition, Machine, Threads, found},
@@ -30,10 +30,10 @@ impl<S: Storage> ReplicaDriver<S> {
     /// Writes the store of the generation that was granted.
     pub(super) fn found(&self, offer: &Offer) -> BoxFuture<'static, WorkDone> {
         let generation = offer.grant.generation;
-        let has_state =
-            |held: &&OpenSeat<S::Log>| held.applier.reading().load().facts.cluster.is_some();
+        let open = || self.current.iter().chain(&self.previous);
+        let has_state = |held: &&OpenSeat<S::Log>| held.published().facts.cluster.is_some();
         // The older state is kept until the newer log has state.
-        let older = self.current.iter().chain(&self.previous).find(has_state);
+        let older = open().find(has_state);
         if self.current.is_some() && older.is_none() {
             tracing::warn!(
                 "the leader was lost before it sent the cluster's state; starting afresh"
@@ -54,12 +54,7 @@ impl<S: Storage> ReplicaDriver<S> {
             name: self.config.name.clone(),
             disk: self.disk(),
             home: self.home.clone(),
-            kept: self
-                .current
-                .iter()
-                .chain(&self.previous)
-                .map(|held| held.directory.clone())
-                .collect(),
+            kept: open().map(|held| held.directory.clone()).collect(),
             threads: self.config.threads,
         };
         let older = older.map(|held| (held.applier.clone(), held.log.clone()));
@@ -70,7 +65,7 @@ impl<S: Storage> ReplicaDriver<S> {
             match tokio::time::timeout(timeout, founded).await {
                 Ok(Ok((seat, tail))) => WorkDone { tail, ..FormingEvent::Founded(seat).into() },
                 Ok(Err(fault)) => {
-                    tracing::error!(%generation, fault, "cannot form");
+                    tracing::error!(%generation, %fault, "cannot form");
                     FormingEvent::Failed.into()
                 }
                 Err(_) => {
@@ -92,47 +87,43 @@ impl<S: Storage> ReplicaDriver<S> {
     ) -> BoxFuture<'static, WorkDone> {
         let application = Application { name: self.config.name.clone(), disk: self.disk(), id };
         // The blocks of another cluster may have other names.
-        let elsewhere = self.peers.values().filter_map(|peer| peer.held);
-        let joined = elsewhere.into_iter().find(|held| held.cluster == cluster);
+        let mut elsewhere = self.peers.values().filter_map(|peer| peer.held);
+        let joined = elsewhere.find(|held| held.cluster == cluster);
         let own = self.shared.held_state();
         let is_understood = joined.zip(own).is_none_or(|(joined, own)| joined.has_names_of(&own));
         let older = self.current.as_ref().filter(|held| held.seat.generation != generation);
         let older = older.filter(|_| is_understood);
         let older = older.map(|held| {
-            let places = Arc::clone(&held.applier.reading().load().places);
+            let places = Arc::clone(&held.published().places);
             (held.log.clone(), held.seat.generation, places)
         });
         let (shared, timeout) = (Arc::clone(&self.shared), self.config.timing.work);
         async move {
             let applying = leader_link::apply(&shared, &leader, generation, application);
-            match tokio::time::timeout(timeout, applying).await {
-                Ok(Ok(seat)) if seat.cluster == cluster => {
-                    let Some((log, from, places)) = older else {
-                        return FormingEvent::Seated(seat).into();
-                    };
-                    let offering = propose_missing(&shared, &leader, &seat, (log, from, &places));
-                    match tokio::time::timeout(timeout, offering).await {
-                        Ok(Ok(())) => {}
-                        // Another replica may lead by now.
-                        Ok(Err(fault)) => {
-                            let join_failure = Some(fault.to_string());
-                            return WorkDone { join_failure, ..FormingEvent::Failed.into() };
-                        }
-                        Err(_) => {
-                            tracing::warn!(%from, "some sightings that only an older log had are lost");
-                        }
+            let seat = match tokio::time::timeout(timeout, applying).await {
+                Ok(Ok(seat)) if seat.cluster == cluster => seat,
+                Ok(Ok(_)) | Err(_) => return FormingEvent::Failed.into(),
+                Ok(Err(fault)) => return not_joined(&fault),
+            };
+            if let Some((log, from, places)) = older {
+                let offering = propose_missing(&shared, &leader, &seat, log, from, &places);
+                match tokio::time::timeout(timeout, offering).await {
+                    Ok(Ok(())) => {}
+                    // Another replica may lead by now.
+                    Ok(Err(fault)) => return not_joined(&fault),
+                    Err(_) => {
+                        tracing::warn!(%from, "some sightings that only an older log had are lost");
                     }
-                    FormingEvent::Seated(seat).into()
-                }
-                Ok(Ok(_)) | Err(_) => FormingEvent::Failed.into(),
-                Ok(Err(fault)) => {
-                    let join_failure = Some(fault.to_string());
-                    WorkDone { join_failure, ..FormingEvent::Failed.into() }
                 }
             }
+            FormingEvent::Seated(seat).into()
         }
         .boxed()
     }
+}
+
+fn not_joined(fault: &LinkError) -> WorkDone {
+    WorkDone { join_failure: Some(fault.to_string()), ..FormingEvent::Failed.into() }
 }
 
 /// The parameters of a new generation.
@@ -153,40 +144,27 @@ impl GenerationStart {
     async fn carry_out<L: RaftLogStorage<Types>>(
         self,
         older: Option<(Applier, L)>,
-    ) -> Result<(Seat, Vec<Batch>), String> {
+    ) -> Result<(Seat, Vec<Batch>), Box<dyn Error + Send + Sync>> {
         let Self { formed, name, disk, home, kept, threads } = self;
         let (machine, id, tail) = match older {
             None => {
                 let position = LogPosition { term: 0, leader: FIRST_ID, index: 0 };
                 let founder = Founder { id: FIRST_ID, name, disk, position };
-                let machine = Machine::formed(&formed, founder).map_err(|why| why.to_string())?;
-                (machine, FIRST_ID, Vec::new())
+                (Machine::formed(&formed, founder)?, FIRST_ID, Vec::new())
             }
             Some((applier, log)) => {
-                let mut machine = applier.copy().await.map_err(|why| why.to_string())?;
+                let mut machine = applier.copy().await?;
                 let last = machine.applied().map_or(0, |applied| applied.index);
                 let id = machine.fresh_id();
                 let position = LogPosition { term: 0, leader: id, index: last + 1 };
-                let founder = Founder { id, name, disk, position };
-                let generation = formed.generation;
-                machine.reform(generation, founder).map_err(|why| why.to_string())?;
+                machine.reform(formed.generation, Founder { id, name, disk, position })?;
                 (machine, id, read_sightings(log, Some(last)).await)
             }
         };
-        let cluster = machine.facts().cluster.clone().ok_or("the state has no cluster")?;
-        let seat = Seat {
-            cluster: cluster.id,
-            generation: cluster.generation,
-            id,
-            declared: cluster.declared_size.get(),
-            lineage: cluster.lineage,
-        };
+        let seat = machine.facts().cluster.as_ref().ok_or("the state has no cluster")?.seat(id);
         let directory = home.snapshots_of(&seat);
-        let writing = move || {
-            home.remove_others(&kept).map_err(|why| why.to_string())?;
-            found(&directory, &machine).map_err(|why| why.to_string())
-        };
-        threads.run(writing).await.map_err(|why| why.to_string())??;
+        threads.run_io(move || home.remove_others(&kept)).await?;
+        threads.run(move || found(&directory, &machine)).await??;
         Ok((seat, tail))
     }
 }
@@ -196,7 +174,9 @@ async fn propose_missing<L: RaftLogStorage<Types>>(
     shared: &SharedCluster,
     leader: &ReplicaName,
     seat: &Seat,
-    (log, generation, places): (L, Generation, &IndexedEndpoints),
+    log: L,
+    generation: Generation,
+    places: &IndexedEndpoints,
 ) -> Result<(), LinkError> {
     let held = seat.lineage.holds(generation);
     let mut batches = aged(read_sightings(log, held).await);

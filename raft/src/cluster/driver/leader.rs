@@ -1,24 +1,24 @@
 //! The leader's duties beside replication: it chooses voters, gives out seats, and keeps the log's facts up to date.
 
-use std::{collections::BTreeSet, num::NonZeroU16, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, error::Error, num::NonZeroU16, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use openraft::{ChangeMembers, Raft, ServerState};
 
 use super::{
-    NotSeated, ProposeError, ReplicaDriver, SharedCluster, Storage,
-    state::{Applicant, Leadership},
+    Leadership, ReplicaDriver,
     status::{Metrics, committed},
 };
 use crate::{
     batch::{Batch, ClusterChange, Item, SEMANTICS_KNOWN, Semantics},
-    identity::{ReplicaName, Seat},
-    machine::{Applier, StateMachine},
+    cluster::{Applicant, ProposeError, Seated, SharedCluster, Storage, leader_link::aged},
+    identity::ReplicaName,
+    machine::StateMachine,
     membership::{
         Admission, Application, Contacts, MemberRecord, MemberRole, MembershipChange,
         MembershipFacts, MembershipStep, NotAdmitted, Presence, admit, next,
     },
-    transport::wire::Hello,
+    transport::wire::{Hello, QuestionRefused, WireAnswer, failed},
     types::{Replica, ReplicaId, Types},
 };
 
@@ -65,8 +65,7 @@ impl<S: Storage> ReplicaDriver<S> {
         for (&id, node) in members.nodes() {
             let (last, lag) = progress(metrics, id);
             leadership.contacts.has_entries(now, id, last, LAG_ENTRIES_MAX < lag);
-            let seated = self.peers.values().find(|peer| self.has_seat(&peer.hello, id));
-            if let Some(peer) = seated {
+            if let Some(peer) = self.peer_with_seat(id) {
                 leadership.contacts.heard(peer.at.min(now), id, peer.address.as_ref());
                 continue;
             }
@@ -109,31 +108,27 @@ impl<S: Storage> ReplicaDriver<S> {
 
     fn write_fact(&mut self, change: ClusterChange) {
         let shared = Arc::clone(&self.shared);
-        self.change = Some(
-            async move {
-                if let Err(fault) = write(&shared, change).await {
-                    tracing::warn!(%fault, "cannot write a fact of the cluster to the log");
-                }
+        let writing = async move {
+            if let Err(fault) = write(&shared, change).await {
+                tracing::warn!(%fault, "cannot write a fact of the cluster to the log");
             }
-            .boxed(),
-        );
+        };
+        self.change = Some(writing.boxed());
     }
 
     /// Proposes to the new log what this replica had not applied of the old one.
     fn propose_tail(&mut self) {
         let (shared, tail) = (Arc::clone(&self.shared), std::mem::take(&mut self.tail));
-        self.change = Some(
-            async move {
-                for batch in super::leader_link::aged(tail) {
-                    let Ok(bytes) = batch.encode() else { continue };
-                    if let Err(fault) = shared.propose(bytes).await {
-                        tracing::warn!(%fault, "the last sightings of the old log are lost");
-                        return;
-                    }
+        let proposing = async move {
+            for batch in aged(tail) {
+                let Ok(bytes) = batch.encode() else { continue };
+                if let Err(fault) = shared.propose(bytes).await {
+                    tracing::warn!(%fault, "the last sightings of the old log are lost");
+                    return;
                 }
             }
-            .boxed(),
-        );
+        };
+        self.change = Some(proposing.boxed());
     }
 
     /// The input of the membership core.
@@ -151,15 +146,8 @@ impl<S: Storage> ReplicaDriver<S> {
             let role = if voters.contains(&id) { MemberRole::Voter } else { MemberRole::Learner };
             Some((id, self.member(id, node, role, metrics)?))
         });
-        let declared = self.agreed_size();
+        let declared = self.agreed_size().unwrap_or_else(|| self.forming.declared());
         MembershipFacts { me: metrics.id, members: members.collect(), declared, change }
-    }
-
-    /// The number of replicas that this one and all visible ones are started with, or else the log's.
-    fn agreed_size(&self) -> u16 {
-        let ours = self.config.declared;
-        let is_agreed = self.peers.values().all(|peer| peer.hello.configured == ours);
-        if is_agreed { ours } else { self.forming.declared() }
     }
 
     fn member(
@@ -176,13 +164,12 @@ impl<S: Storage> ReplicaDriver<S> {
             let (presence, disk) = (Presence::Live, Some(self.disk()));
             return Some(MemberRecord { name, role, presence, disk, caught_up: true, leaving });
         }
-        let hello = self.peers.values().map(|peer| &peer.hello);
-        let hello = hello.into_iter().find(|hello| self.has_seat(hello, id));
+        let hello = self.peer_with_seat(id).map(|peer| &peer.hello);
         let leadership = self.leadership.as_ref()?;
-        let (contacts, limits, now) = (&leadership.contacts, &self.config.membership, self.now());
+        let (contacts, timeouts, now) = (&leadership.contacts, &self.config.membership, self.now());
         let presence = match role {
-            MemberRole::Voter => contacts.presence_of_voter(now, id, limits),
-            MemberRole::Learner => contacts.presence(now, id, limits),
+            MemberRole::Voter => contacts.presence_of_voter(now, id, timeouts),
+            MemberRole::Learner => contacts.presence(now, id, timeouts),
         };
         let (last, lag) = progress(metrics, id);
         // One that has stopped stays in contact for a moment, and does not say any more that it leaves.
@@ -202,7 +189,7 @@ impl<S: Storage> ReplicaDriver<S> {
             match changed.await {
                 Ok(Ok(())) => {}
                 Ok(Err(why)) => {
-                    tracing::warn!(step = description, why, "cannot change the membership");
+                    tracing::warn!(step = description, %why, "cannot change the membership");
                 }
                 Err(_) => {
                     tracing::warn!(step = description, "changing the membership took too long");
@@ -215,23 +202,17 @@ impl<S: Storage> ReplicaDriver<S> {
     /// Gives a replica a seat in this replica's log.
     pub(super) fn admit(&mut self, application: Application, answer: Applicant) {
         let metrics = self.metrics().filter(|metrics| self.has_quorum(metrics));
-        let facts = metrics.as_ref().map(|metrics| self.membership(metrics));
-        let (Some(metrics), Some(facts)) = (metrics, facts) else {
-            let _gone = answer.send(Err(NotSeated::NotLeader));
+        let (Some(metrics), Some(seated)) = (metrics, self.shared.seated.load_full()) else {
+            let _gone = answer.send(Err(QuestionRefused::NotLeader));
             return;
         };
-        let admission = admit(&facts, &application, committed(Some(&metrics)));
+        let admission = admit(&self.membership(&metrics), &application, committed(Some(&metrics)));
         self.log_admission(&application.name, &admission);
-        let (Some(seated), Some(current)) = (self.shared.seated.load_full(), &self.current) else {
-            let _gone = answer.send(Err(NotSeated::NotLeader));
-            return;
-        };
-        let (shared, applier) = (Arc::clone(&self.shared), current.applier.clone());
-        let timeout = self.config.timing.work;
+        let (shared, timeout) = (Arc::clone(&self.shared), self.config.timing.work);
         let admitting = async move {
-            let seating = seat(&shared, &seated, &applier, &application, admission);
+            let seating = seat(&shared, &seated, &application, admission);
             let given = tokio::time::timeout(timeout, seating).await;
-            let late = |_| Err(NotSeated::Failed("the log took too long".into()));
+            let late = |_| Err(failed("the log took too long"));
             let _gone = answer.send(given.unwrap_or_else(late));
         };
         self.admissions.push(admitting.boxed());
@@ -271,72 +252,54 @@ fn to_activate(
     (active < common).then_some(common)
 }
 
+/// Carries out the decision on an application, and returns the answer to it.
 async fn seat(
     shared: &SharedCluster,
-    seated: &super::Seated,
-    applier: &Applier,
+    seated: &Seated,
     application: &Application,
     admission: Result<Admission, NotAdmitted>,
-) -> Result<Seat, NotSeated> {
-    let failed = |why: String| NotSeated::Failed(why);
-    let (id, learns) = match admission? {
-        Admission::Member(id) => (id, false),
-        Admission::Again(id) => (id, true),
-        Admission::Fresh => {
+) -> Result<WireAnswer, QuestionRefused> {
+    let reading = seated.applier.reading();
+    let (id, learns) = match admission {
+        Err(why) => return Ok(WireAnswer::NotAdmitted(why)),
+        Ok(Admission::Member(id)) => (id, false),
+        Ok(Admission::Again(id)) => (id, true),
+        Ok(Admission::Fresh) => {
             let (name, disk) = (application.name.clone(), application.disk);
-            let change = ClusterChange::ReplicaAdmitted { name, disk };
-            let index = write(shared, change).await.map_err(|why| failed(why.to_string()))?;
-            applier.reading().reached(index).await;
-            let facts = Arc::clone(&applier.reading().load().facts);
+            let written = write(shared, ClusterChange::ReplicaAdmitted { name, disk }).await;
+            reading.reached(written.map_err(failed)?).await;
+            let facts = Arc::clone(&reading.load().facts);
             let given = facts.replicas.iter().find(|(_, admitted)| {
                 admitted.name == application.name && admitted.disk == application.disk
             });
-            let given = given.map(|(&id, _)| id);
-            (
-                given.ok_or_else(|| {
-                    failed("the log gave no id; too many replicas have one".into())
-                })?,
-                true,
-            )
+            let none = || failed("the log gave no id; too many replicas have one");
+            (*given.ok_or_else(none)?.0, true)
         }
     };
     if learns {
         let node = Replica { name: application.name.to_string() };
-        let added = seated.raft.add_learner(id, node, false).await;
-        added.map_err(|why| failed(why.to_string()))?;
+        seated.raft.add_learner(id, node, false).await.map_err(failed)?;
     }
-    let facts = Arc::clone(&applier.reading().load().facts);
-    let cluster = facts.cluster.as_ref().ok_or_else(|| failed("no cluster is formed".into()))?;
-    Ok(Seat {
-        cluster: cluster.id,
-        generation: cluster.generation,
-        id,
-        declared: cluster.declared_size.get(),
-        lineage: cluster.lineage.clone(),
-    })
+    let seat = reading.load().facts.cluster.as_ref().map(|cluster| cluster.seat(id));
+    Ok(WireAnswer::Seat(Box::new(seat.ok_or_else(|| failed("no cluster is formed"))?)))
 }
 
 async fn carry_out(
     shared: &SharedCluster,
     raft: &Raft<Types, StateMachine>,
     step: &MembershipStep,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     match step {
         MembershipStep::Vote(voters) => {
-            let change = ChangeMembers::ReplaceAllVoters(voters.clone());
-            raft.change_membership(change, true).await.map_err(|why| why.to_string())?;
+            raft.change_membership(ChangeMembers::ReplaceAllVoters(voters.clone()), true).await?;
         }
         MembershipStep::Remove(gone) => {
-            let change = ChangeMembers::RemoveNodes(gone.clone());
-            raft.change_membership(change, true).await.map_err(|why| why.to_string())?;
+            raft.change_membership(ChangeMembers::RemoveNodes(gone.clone()), true).await?;
             for &id in gone {
-                let removed = write(shared, ClusterChange::ReplicaRemoved { id }).await;
-                removed.map_err(|why| why.to_string())?;
+                write(shared, ClusterChange::ReplicaRemoved { id }).await?;
             }
         }
-        MembershipStep::HandOver(to) => {
-            raft.trigger().transfer_leader(*to).await.map_err(|why| why.to_string())?;
-        }
+        MembershipStep::HandOver(to) => raft.trigger().transfer_leader(*to).await?,
     }
     Ok(())
 }

@@ -1,10 +1,6 @@
 //! The state of the log, and its publication.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use openraft::{
@@ -12,22 +8,24 @@ use openraft::{
     storage::RaftLogStorage,
 };
 
-use super::{
-    ClusterView, DriverError, ReplicaDriver, ReplicaView, RoleView, SharedCluster, Storage,
-};
+use super::{OpenSeat, PeerReport, ReplicaDriver};
 use crate::{
     batch::SEMANTICS_KNOWN,
+    cluster::{
+        ClusterView, DriverError, ReplicaView, RoleView, Storage,
+        error::{describe, log_error},
+    },
     forming::{FormingEvent, ReportedState},
     identity::{LastPosition, ReplicaName},
     machine::ClusterFacts,
-    peers::AddressBook,
+    peers::Address,
     transport::wire::Hello,
     types::{ReplicaId, Types},
 };
 
 pub(super) type Metrics = RaftMetrics<Types>;
 
-/// Replicas remembered that left.
+/// How many of the replicas that left are remembered.
 const DEPARTED_MAX: usize = 64;
 
 impl<S: Storage> ReplicaDriver<S> {
@@ -37,8 +35,7 @@ impl<S: Storage> ReplicaDriver<S> {
     }
 
     pub(super) fn facts(&self) -> Option<Arc<ClusterFacts>> {
-        let current = self.current.as_ref()?;
-        Some(Arc::clone(&current.applier.reading().load().facts))
+        Some(Arc::clone(&self.current.as_ref()?.published().facts))
     }
 
     /// Reports the state of the log to the forming core.
@@ -49,11 +46,9 @@ impl<S: Storage> ReplicaDriver<S> {
         let metrics = self.metrics();
         let Some(current) = &mut self.current else { return Ok(()) };
         let generation = current.seat.generation;
-        let state = current.log.get_log_state().await.map_err(|source| DriverError::Log {
-            seat: format!("generation {generation} id {}", current.seat.id),
-            source,
-        })?;
-        let applied = current.applier.reading().load().applied;
+        let state = current.log.get_log_state().await;
+        let state = state.map_err(|source| log_error(&current.seat, source))?;
+        let applied = current.published().applied;
         let applied = applied.map_or((0, 0), |applied| (applied.term, applied.index));
         let last = state.last_log_id.map_or((0, 0), |id| (id.committed_leader_id().term, id.index));
         let (term, index) = applied.max(last);
@@ -83,9 +78,7 @@ impl<S: Storage> ReplicaDriver<S> {
     }
 
     pub(super) fn engine_fault(&self, fatal: &Fatal<Types>) -> DriverError {
-        let seat = self.current.as_ref().map_or_else(String::new, |current| {
-            format!("generation {} id {}", current.seat.generation, current.seat.id)
-        });
+        let seat = self.current.as_ref().map_or_else(String::new, |held| describe(&held.seat));
         let log = self.current.as_ref().map(|current| &current.log);
         match log.and_then(|log| self.storage.failure(log)) {
             Some(source) => DriverError::Log { seat, source },
@@ -117,8 +110,12 @@ impl<S: Storage> ReplicaDriver<S> {
         voters == 1 || acked.is_some_and(|acked| acked < self.config.timing.election_max)
     }
 
-    /// Whether a replica has seat `id` in this replica's log.
-    pub(super) fn has_seat(&self, hello: &Hello, id: ReplicaId) -> bool {
+    /// The visible replica that has seat `id` in this replica's log.
+    pub(super) fn peer_with_seat(&self, id: ReplicaId) -> Option<&PeerReport> {
+        self.peers.values().find(|peer| self.has_seat(&peer.hello, id))
+    }
+
+    fn has_seat(&self, hello: &Hello, id: ReplicaId) -> bool {
         let Some(current) = &self.current else { return false };
         match &hello.status.state {
             ReportedState::Inside { id: at, position, .. } => {
@@ -158,7 +155,7 @@ impl<S: Storage> ReplicaDriver<S> {
         let members = leads.map(|metrics| {
             metrics.membership_config.membership().nodes().map(|(&id, _)| id).collect()
         });
-        let published = self.current.as_ref().map(|current| current.applier.reading().load_full());
+        let published = self.current.as_ref().map(OpenSeat::published);
         let stopped = published.as_ref().is_some_and(|published| published.stopped.is_some());
         let digests = published.iter().flat_map(|published| published.checkpoints.iter());
         let hello = Hello {
@@ -186,8 +183,7 @@ impl<S: Storage> ReplicaDriver<S> {
             None => committed(metrics),
         };
         let upto = *self.ready_at.get_or_insert(upto);
-        let applied =
-            self.current.as_ref().and_then(|current| current.applier.reading().load().applied);
+        let applied = self.current.as_ref().and_then(|current| current.published().applied);
         let formed = self.facts().is_some_and(|facts| facts.cluster.is_some());
         if formed && applied.is_some_and(|applied| upto <= applied.index) {
             tracing::info!(upto, "has caught up");
@@ -199,13 +195,8 @@ impl<S: Storage> ReplicaDriver<S> {
     fn is_free(&self, metrics: Option<&Metrics>) -> bool {
         let Some(metrics) = metrics else { return true };
         let config = metrics.committed_membership_config.membership();
-        let others = |id: &ReplicaId| *id != metrics.id;
-        let there = |id: ReplicaId| {
-            self.peers
-                .values()
-                .any(|peer| self.has_seat(&peer.hello, id) && !peer.hello.status.leaving)
-        };
-        let alone = !config.nodes().map(|(&id, _)| id).filter(|id| others(id)).any(there);
+        let stays = |id| self.peer_with_seat(id).is_some_and(|peer| !peer.hello.status.leaving);
+        let alone = !config.nodes().any(|(&id, _)| id != metrics.id && stays(id));
         let votes = config.voter_ids().any(|id| id == metrics.id);
         alone || (!votes && metrics.state != ServerState::Leader)
     }
@@ -225,20 +216,15 @@ impl<S: Storage> ReplicaDriver<S> {
     fn view(&self, metrics: Option<&Metrics>) -> ClusterView {
         let waiting = self.forming.waiting().map(ToString::to_string);
         let not_joined = || Some(format!("cannot join: {}", self.join_failure.as_ref()?));
-        let waiting = waiting.or_else(not_joined);
-        let declared = self.forming.declared();
-        let silent = self.silent.clone();
-        let ignored = self.refusals.iter().map(ToString::to_string).collect();
+        let outside = ClusterView {
+            declared: self.forming.declared(),
+            silent: self.silent.clone(),
+            ignored: self.refusals.iter().map(ToString::to_string).collect(),
+            waiting: waiting.or_else(not_joined),
+            ..ClusterView::default()
+        };
         let (Some(current), Some(metrics)) = (&self.current, metrics) else {
-            let replicas = self.other_visible(&BTreeMap::new());
-            return ClusterView {
-                declared,
-                replicas,
-                silent,
-                ignored,
-                waiting,
-                ..ClusterView::default()
-            };
+            return ClusterView { replicas: self.other_visible(&BTreeMap::new()), ..outside };
         };
         let members = metrics.membership_config.membership();
         let voters: Vec<_> = members.voter_ids().collect();
@@ -259,8 +245,7 @@ impl<S: Storage> ReplicaDriver<S> {
             .iter()
             .map(|(&id, name)| {
                 let own = (id == metrics.id).then_some(metrics.last_log_index).flatten();
-                let mut hellos = self.peers.values().map(|peer| &peer.hello);
-                let hello = hellos.find(|hello| self.has_seat(hello, id));
+                let hello = self.peer_with_seat(id).map(|peer| &peer.hello);
                 let position = hello.and_then(|hello| hello.status.position());
                 ReplicaView {
                     name: name.clone(),
@@ -286,12 +271,9 @@ impl<S: Storage> ReplicaDriver<S> {
             last: metrics.last_log_index.unwrap_or(0),
             committed: committed(Some(metrics)),
             log: self.storage.figures(&current.log),
-            declared,
             compared,
             replicas,
-            silent,
-            ignored,
-            waiting,
+            ..outside
         }
     }
 
@@ -310,11 +292,11 @@ impl<S: Storage> ReplicaDriver<S> {
         seen.collect()
     }
 
-    fn address_of(&self, name: &ReplicaName) -> Option<crate::peers::Address> {
+    fn address_of(&self, name: &ReplicaName) -> Option<Address> {
         if *name == self.config.name {
             return Some(self.config.advertised.clone());
         }
-        self.shared.book().address_of(name).cloned()
+        self.shared.links.book().address_of(name).cloned()
     }
 }
 
@@ -340,10 +322,4 @@ fn log_changes(before: &ClusterView, view: &ClusterView) {
 pub(super) fn committed(metrics: Option<&Metrics>) -> u64 {
     let known = metrics.and_then(|metrics| metrics.cluster_committed.max(metrics.local_committed));
     known.map_or(0, |id| id.index)
-}
-
-impl SharedCluster {
-    pub(super) fn book(&self) -> MutexGuard<'_, AddressBook> {
-        self.links.book.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
