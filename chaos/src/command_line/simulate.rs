@@ -43,7 +43,7 @@ pub(super) fn run(mut parser: Parser) -> Result<ExitCode, lexopt::Error> {
     let chosen = all.take(usize::try_from(seeds).unwrap_or(usize::MAX));
     let progress = SeedProgress::new(seeds, &flags);
     let reports = std::env::current_exe().and_then(|program| {
-        run_all((&program, &flags), chosen, jobs, |report| progress.ended(report))
+        run_all(&program, &flags, chosen, jobs, |report| progress.ended(report))
     });
     let reports = match reports {
         Ok(reports) => reports,

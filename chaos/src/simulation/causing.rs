@@ -1,20 +1,36 @@
-//! Has faults happen, and ends them.
+//! Causes faults and operators' mistakes, and ends them.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
-use convoy_simulation::{DiskFaults, MessageFaults};
+use convoy_simulation::{DiskFaults, MessageFaults, address};
 use tokio::time::Instant;
 
 use super::{
-    faults::SimulatedFault,
+    REPLICAS_MAX,
+    faults::{OperatorMistake, SimulatedFault},
     injected_bug::InjectedBug,
+    pool::PoolList,
     release::Release,
     replica::SimulatedReplica,
     world::{BrokenPromise, ClusterSimulation},
 };
 
+const SIZE_FLAG: &str = "--cluster-size=";
+
+/// Between a replica's restart and the next one's.
+const RESTARTED_AFTER: Duration = Duration::from_secs(1);
+
+/// Tells replicas the addresses of all that there may be, as a headless service would, and lets them soon remove those
+/// that are gone.
+pub(super) fn make_scalable(flags: &mut Vec<String>) {
+    let all: Vec<_> =
+        (0..=u8::MAX).take(REPLICAS_MAX).map(|number| address(number).to_string()).collect();
+    flags.retain(|flag| !flag.starts_with("--cluster-peers="));
+    flags.extend([format!("--cluster-peers={}", all.join(",")), "--remove-after=30s".to_owned()]);
+}
+
 impl ClusterSimulation {
-    /// Has a fault happen, if it changes anything.
+    /// Causes a fault, if it changes anything.
     pub(super) async fn cause(&mut self, fault: SimulatedFault) -> Result<(), BrokenPromise> {
         if !self.changes(&fault) {
             return Ok(());
@@ -36,8 +52,8 @@ impl ClusterSimulation {
             SimulatedFault::SwapDisk(of, other) => {
                 self.crash(of).await;
                 self.disks_lost += 1;
-                let other = self.replicas[other].directory.clone();
-                if let Err(error) = self.replicas[of].copy_disk(&other, &self.around) {
+                let [from, to] = [other, of].map(|of| &self.replicas[of].directory);
+                if let Err(error) = self.around.disks.copy(from, to) {
                     self.note(format!("there is no disk to copy: {error}"));
                 }
             }
@@ -135,7 +151,7 @@ impl ClusterSimulation {
 
     pub(super) async fn lose_disk(&mut self, of: usize) {
         self.crash(of).await;
-        self.replicas[of].wipe(&self.around);
+        self.around.disks.wipe(&self.replicas[of].directory);
         self.disks_lost += 1;
     }
 
@@ -213,7 +229,7 @@ impl ClusterSimulation {
         self.replicas[of].pool.set(listed);
     }
 
-    /// Has the last model server leave the pool for good, unless it is the only one.
+    /// Removes the last model server from the pool for good, unless it is the only one.
     pub(super) fn remove_server(&mut self) {
         let before = self.listed();
         if 1 < before.len() {
@@ -246,5 +262,161 @@ impl ClusterSimulation {
         self.correct_mistakes().await?;
         self.start_all().await;
         Ok(())
+    }
+}
+
+/// What operators do.
+impl ClusterSimulation {
+    /// Whether a mistake changes anything.
+    fn is_possible(&self, mistake: OperatorMistake) -> bool {
+        match mistake {
+            OperatorMistake::BackUp(of) => self.replicas[of].directory.exists(),
+            OperatorMistake::Restore(of) => {
+                self.around.disks.has_backup(&self.replicas[of].directory)
+            }
+            OperatorMistake::ExchangeDisks(one, other) => {
+                let exists = |of: usize| self.replicas[of].directory.exists();
+                one != other && exists(one) && exists(other)
+            }
+            OperatorMistake::Correct => self.replicas.iter().any(SimulatedReplica::is_mistaken),
+            OperatorMistake::Rename(_)
+            | OperatorMistake::Readdress(_)
+            | OperatorMistake::MiscountReplicas(..)
+            | OperatorMistake::ForgetPeers(_)
+            | OperatorMistake::ScaleWithout(..)
+            | OperatorMistake::HideState(..) => true,
+        }
+    }
+
+    async fn mistake(&mut self, mistake: OperatorMistake) -> Result<(), BrokenPromise> {
+        match mistake {
+            OperatorMistake::BackUp(of) => {
+                // A file that is being replaced is missing in some backups.
+                let _partly = self.around.disks.back_up(&self.replicas[of].directory);
+            }
+            OperatorMistake::Restore(of) => {
+                self.crash(of).await;
+                self.disks_lost += 1;
+                let _partly = self.around.disks.restore(&self.replicas[of].directory);
+                self.start(of).await;
+            }
+            OperatorMistake::ExchangeDisks(one, other) => self.exchange_disks(one, other).await,
+            OperatorMistake::Rename(of) => {
+                self.crash(of).await;
+                self.replicas[of].rename();
+                self.start(of).await;
+            }
+            OperatorMistake::Readdress(of) => {
+                self.crash(of).await;
+                self.replicas[of].readdress();
+                self.start(of).await;
+            }
+            OperatorMistake::MiscountReplicas(of, count) => {
+                self.stop(of..of + 1).await?;
+                self.replicas[of].own_flags = vec![format!("{SIZE_FLAG}{count}")];
+                self.start(of).await;
+            }
+            OperatorMistake::ForgetPeers(of) => {
+                self.stop(of..of + 1).await?;
+                self.replicas[of].has_peers = false;
+                self.start(of).await;
+            }
+            OperatorMistake::ScaleWithout(of, count) => {
+                self.crash(of).await;
+                self.scale(count).await?;
+            }
+            OperatorMistake::HideState(of, time) => self.hide_state(of, time).await?,
+            OperatorMistake::Correct => self.correct_mistakes().await?,
+        }
+        Ok(())
+    }
+
+    async fn exchange_disks(&mut self, one: usize, other: usize) {
+        self.crash(one).await;
+        self.crash(other).await;
+        self.disks_lost += 2;
+        let [first, second] = [one, other].map(|of| &self.replicas[of].directory);
+        // Both exist: see `is_possible`.
+        let _moved = self.around.disks.exchange(first, second);
+        self.start(one).await;
+        self.start(other).await;
+    }
+
+    /// While the one replica with state is away, new ones begin without it. Three at least, or one alone would wait.
+    async fn hide_state(&mut self, of: usize, time: Duration) -> Result<(), BrokenPromise> {
+        self.crash(of).await;
+        for other in (0..self.replicas.len()).filter(|&other| other != of) {
+            self.lose_disk(other).await;
+        }
+        if self.replicas.len() < 3 {
+            self.disks_lost += 1;
+            self.scale(3).await?;
+        }
+        for other in (0..self.replicas.len()).filter(|&other| other != of) {
+            if self.replicas[other].running.is_none() {
+                self.start(other).await;
+            }
+        }
+        self.pass(time).await?;
+        self.start(of).await;
+        Ok(())
+    }
+
+    /// Restarts every replica whose flags or address are wrong, with the right ones.
+    async fn correct_mistakes(&mut self) -> Result<(), BrokenPromise> {
+        for of in 0..self.replicas.len() {
+            if self.replicas[of].is_mistaken() {
+                self.stop(of..of + 1).await?;
+                self.replicas[of].correct();
+                self.start(of).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Replicas that come and go for good, as when the number of a `StatefulSet` changes.
+impl ClusterSimulation {
+    /// Changes the number of replicas. Those with the highest numbers leave with their disks, as the chart has it; the
+    /// others are restarted one by one, since a flag of theirs has changed.
+    async fn scale(&mut self, count: usize) -> Result<(), BrokenPromise> {
+        self.around.flags.retain(|flag| !flag.starts_with(SIZE_FLAG));
+        self.around.flags.push(format!("{SIZE_FLAG}{count}"));
+        let kept = count.min(self.replicas.len());
+        self.remove_replicas(kept).await?;
+        while self.replicas.len() < count {
+            let added = self.new_replica();
+            self.replicas.push(added);
+            self.start(self.replicas.len() - 1).await;
+        }
+        for of in (0..kept).rev() {
+            if self.replicas[of].running.is_some() {
+                self.stop(of..of + 1).await?;
+                self.start(of).await;
+                self.pass(RESTARTED_AFTER).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove_replicas(&mut self, kept: usize) -> Result<(), BrokenPromise> {
+        let leaving = kept..self.replicas.len();
+        // What only they have is lost, unless they can hand over.
+        if !self.agrees() {
+            self.disks_lost += leaving.len();
+        }
+        self.stop(leaving).await?;
+        for removed in self.replicas.split_off(kept) {
+            self.around.disks.set_faults(&removed.directory, DiskFaults::default());
+            self.around.disks.wipe(&removed.directory);
+        }
+        Ok(())
+    }
+
+    fn new_replica(&self) -> SimulatedReplica {
+        let number = u8::try_from(self.replicas.len()).unwrap_or(u8::MAX);
+        let listed = PoolList::new(self.listed());
+        let directory = self.replicas[0].directory.parent().map(Path::to_owned).unwrap_or_default();
+        SimulatedReplica::new(number, &directory, listed)
     }
 }

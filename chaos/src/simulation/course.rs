@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use super::{
     REPLICAS_MAX,
-    faults::SimulatedFault,
-    mistakes::OperatorMistake,
+    faults::{OperatorMistake, SimulatedFault},
     release::{BEFORE_ROLL_OUT, ROLLED_OUT, Release},
 };
 
@@ -54,7 +53,8 @@ impl Course {
     pub(super) fn draw(
         self,
         random: &mut fastrand::Rng,
-        (replicas, servers): (usize, usize),
+        replicas: usize,
+        servers: usize,
     ) -> SimulatedFault {
         match self {
             Self::Scaled if random.u8(..4) == 0 => {

@@ -57,7 +57,7 @@ pub(super) async fn crowd(
     Ok(served)
 }
 
-/// Has requests come for `time`.
+/// Sends requests for `time`.
 async fn press(world: &mut ClusterSimulation, time: Duration) -> Result<(), BrokenPromise> {
     let until = Instant::now() + time;
     while Instant::now() < until {
@@ -112,7 +112,7 @@ async fn cut_off(world: &mut ClusterSimulation) -> Result<(), BrokenPromise> {
     press(world, NOTICED_AFTER).await
 }
 
-/// Has a replica end and start again.
+/// Ends a replica, and starts it again.
 async fn restart(world: &mut ClusterSimulation) -> Result<(), BrokenPromise> {
     let of = world.random.usize(..world.replicas.len());
     let is_stopped = world.random.bool();
@@ -129,7 +129,7 @@ async fn restart(world: &mut ClusterSimulation) -> Result<(), BrokenPromise> {
 
 async fn start_alone(world: &mut ClusterSimulation, of: usize) {
     world.crash(of).await;
-    world.replicas[of].wipe(&world.around);
+    world.around.disks.wipe(&world.replicas[of].directory);
     let before = world.around.flags.clone();
     let own = format!("--cluster-peers={}", world.replicas[of].address);
     world.around.flags.extend([own, "--cluster-size=1".to_owned()]);

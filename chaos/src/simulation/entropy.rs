@@ -10,7 +10,7 @@ thread_local! {
     static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Has all random numbers that this thread draws from now on follow from `seed`. Call it first on a new thread.
+/// Derives all random numbers that this thread draws from now on from `seed`. Call it first on a new thread.
 pub(super) fn seed(seed: u64) {
     // The address keeps the linker from dropping the function.
     std::hint::black_box(getrandom as *const () as usize);

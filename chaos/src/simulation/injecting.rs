@@ -61,7 +61,7 @@ impl ClusterSimulation {
         if self.around.bug == Some(InjectedBug::NeverForms) {
             for of in 1..self.replicas.len() {
                 self.crash(of).await;
-                self.replicas[of].wipe(&self.around);
+                self.around.disks.wipe(&self.replicas[of].directory);
             }
             self.start_all().await;
         }

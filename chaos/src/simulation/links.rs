@@ -87,7 +87,8 @@ impl PeerRegistry {
 impl SimulatedLinks {
     /// The way to the other replicas on `network`, for the one of this `release` that they know as `origin`.
     pub(super) fn host(
-        (network, replicas): (&SimulatedNetwork, &PeerRegistry),
+        network: &SimulatedNetwork,
+        replicas: &PeerRegistry,
         own: &Address,
         origin: PeerLife,
         release: Release,
@@ -148,7 +149,7 @@ impl SimulatedLinks {
         let (own, gossip) = (self.gossip.get()?, other.gossip?);
         let releases = [self.release, other.release];
         let frames = own.frames_for(other.life).map(move |frame| Release::shared(releases, frame));
-        let carried = self.network.carry((self.own.clone(), to), frames.map(Ok));
+        let carried = self.network.carry(self.own.clone(), to, frames.map(Ok));
         let whole = carried.take_while(|frame| std::future::ready(frame.is_ok()));
         let frames = whole.filter_map(async |frame| frame.ok()).boxed();
         #[expect(clippy::disallowed_methods, reason = "it ends with the stream")]

@@ -21,10 +21,6 @@ mod injecting;
 
 mod causing;
 
-mod operator;
-
-mod agreement;
-
 mod world;
 
 pub use world::BrokenPromise;
@@ -49,10 +45,6 @@ mod pool;
 
 mod faults;
 
-mod mistakes;
-
-mod scaling;
-
 mod course;
 
 pub use course::has_mistakes;
@@ -70,7 +62,7 @@ use std::{
 };
 
 use convoy_prefix_index::HOLDING_BYTES;
-use convoy_simulation::{Disks, NetworkTrace, SimulatedNetwork};
+use convoy_simulation::{Disks, NetworkTrace, SimulatedNetwork, address};
 use convoy_system::clock;
 use memchr::memmem;
 
@@ -83,7 +75,7 @@ use self::{
     traffic::SECRET,
     world::ClusterSimulation,
 };
-use crate::promises::{self, Configured};
+use crate::promises::Configured;
 
 /// Replicas at once.
 const REPLICAS_MAX: usize = 5;
@@ -133,9 +125,7 @@ pub fn run(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationOutcome>
     // Its numbers follow from the seed, and those of the caller's thread do not.
     let running = thread::Builder::new().name(format!("seed-{seed}")).spawn(move || {
         entropy::seed(seed);
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_time().start_paused(true).build()?;
-        runtime.block_on(simulate(seed, bug))
+        convoy_simulation::runtime()?.block_on(simulate(seed, bug))
     })?;
     running.join().map_err(|_panic| io::Error::other(format!("seed {seed} panicked")))?
 }
@@ -165,7 +155,7 @@ async fn simulate(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationO
     flags.extend(has_flow_control.then(|| flow_control(bug)));
     let course = Course::of(seed, has_flow_control);
     if course.is_scalable() {
-        scaling::make_scalable(&mut flags);
+        causing::make_scalable(&mut flags);
     }
     let (network, leaks) = (SimulatedNetwork::new(seed), Arc::<Mutex<Vec<String>>>::default());
     let (finder, found) = (memmem::Finder::new(SECRET.as_bytes()).into_owned(), Arc::clone(&leaks));
@@ -189,13 +179,11 @@ async fn simulate(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationO
         bug,
         releases: course.first_releases(),
     };
-    let replicas = replicas(&around, (count, directory.path()));
-    let parts = (around, replicas);
-    let promises = (promises::all(&configured), configured.load_age_max);
-    let mut world = ClusterSimulation::new(parts, promises, course, random);
+    let replicas = replicas(&around, count, directory.path());
+    let mut world = ClusterSimulation::new(around, replicas, &configured, course, random);
     // Not in all, so that the seeds of the regressions still make the histories that broke promises.
     world.serves_while_stopping = seed.is_multiple_of(4);
-    let ended = live(&mut world, (directory.path(), &leaks), is_small).await;
+    let ended = live(&mut world, directory.path(), &leaks, is_small).await;
     let outcome = SimulationOutcome {
         seed,
         broken: ended.err(),
@@ -213,7 +201,7 @@ async fn simulate(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationO
 }
 
 /// The replicas, before their first start.
-fn replicas(around: &SimulatedMachines, (count, directory): (u8, &Path)) -> Vec<SimulatedReplica> {
+fn replicas(around: &SimulatedMachines, count: u8, directory: &Path) -> Vec<SimulatedReplica> {
     let listed: Vec<_> = around.engines.lock().iter().map(engines::Engine::listed).collect();
     let replica = |number| {
         let pool = PoolList::new(listed.clone());
@@ -227,7 +215,8 @@ fn replicas(around: &SimulatedMachines, (count, directory): (u8, &Path)) -> Vec<
 /// The history: forming, faults, recovery.
 async fn live(
     world: &mut ClusterSimulation,
-    (directory, leaks): (&Path, &Mutex<Vec<String>>),
+    directory: &Path,
+    leaks: &Mutex<Vec<String>>,
     index_is_small: bool,
 ) -> Result<(), BrokenPromise> {
     world.start_all().await;
@@ -238,8 +227,8 @@ async fn live(
         world.around.releases = release::WHILE_ROLLING_OUT;
     }
     for _ in 0..world.random.usize(8..20) {
-        let there = (world.replicas.len(), world.around.engines.lock().len());
-        let fault = world.course.draw(&mut world.random, there);
+        let (replicas, servers) = (world.replicas.len(), world.around.engines.lock().len());
+        let fault = world.course.draw(&mut world.random, replicas, servers);
         world.cause(fault).await?;
         let time = Duration::from_millis(world.random.u64(50..1500));
         world.pass(time).await?;
@@ -282,10 +271,6 @@ fn flow_control(bug: Option<InjectedBug>) -> String {
          flowControl:\n  saturationDetector: {{pluginRef: concurrency-detector}}\n  defaultRequestTTL: {wait}s\n  \
          defaultPriorityBand: {{fairnessPolicyRef: round-robin-fairness-policy}}\n"
     )
-}
-
-fn address(number: u8) -> convoy_raft::peers::Address {
-    std::net::SocketAddr::from(([10, 0, 0, number + 1], 9010)).into()
 }
 
 /// Where files are fastest.

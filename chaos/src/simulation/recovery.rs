@@ -79,7 +79,7 @@ async fn roll_out(
         world.note(format!("replica {of} is restarted"));
         world.stop(of..of + 1).await?;
         if loses_disks {
-            world.replicas[of].wipe(&world.around);
+            world.around.disks.wipe(&world.replicas[of].directory);
         }
         world.pass(Duration::from_millis(300)).await?;
         world.start_all().await;

@@ -2,7 +2,6 @@
 //! model servers in memory.
 
 use std::{
-    fs, io,
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -30,12 +29,11 @@ use convoy_serving::{
     bounds::Bounds,
     extproc::{RecentPicks, Service},
 };
-use convoy_simulation::{Disks, SimulatedNetwork};
+use convoy_simulation::{Disks, SimulatedNetwork, address};
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
 
 use super::{
-    address,
     engines::Engines,
     gateway::Gateway,
     injected_bug::InjectedBug,
@@ -170,9 +168,9 @@ impl SimulatedReplica {
             host: ReplicaHost {
                 storage: disks.storage(),
                 threads: Threads::None,
-                network: self.has_peers.then(|| {
-                    SimulatedLinks::host((network, peers), &self.address, origin, release)
-                }),
+                network: self
+                    .has_peers
+                    .then(|| SimulatedLinks::host(network, peers, &self.address, origin, release)),
             },
             bounds: Bounds::new(settings.bounds),
             scrapes: ScrapeConnections::through(Arc::new(dial), 1024),
@@ -214,39 +212,6 @@ impl SimulatedReplica {
         running.gateway.cut_off()
     }
 
-    /// Gives the replica, which is down, an empty disk.
-    pub(super) fn wipe(&self, around: &SimulatedMachines) {
-        around.disks.forget(&self.directory);
-        // There is none before the first start.
-        let _missing = fs::remove_dir_all(&self.directory);
-    }
-
-    /// Gives the replica, which is down, a copy of another's disk.
-    pub(super) fn copy_disk(&self, other: &Path, around: &SimulatedMachines) -> io::Result<()> {
-        self.wipe(around);
-        around.disks.copy(other, &self.directory);
-        copy_files(other, &self.directory)
-    }
-
-    /// Keeps a copy of the replica's disk, in place of an earlier one.
-    pub(super) fn back_up(&self, around: &SimulatedMachines) {
-        let backup = self.backup();
-        // There is none before the first.
-        let _missing = fs::remove_dir_all(&backup);
-        around.disks.copy(&self.directory, &backup);
-        // A file that is being replaced is missing in some backups.
-        let _partly = copy_files(&self.directory, &backup);
-    }
-
-    /// Gives the replica, which is down, the copy that was kept of its disk.
-    pub(super) fn restore(&self, around: &SimulatedMachines) {
-        let _partly = self.copy_disk(&self.backup(), around);
-    }
-
-    pub(super) fn backup(&self) -> PathBuf {
-        self.directory.with_extension("backup")
-    }
-
     pub(super) fn rename(&mut self) {
         self.changes += 1;
         self.name = format!("epp-{}-{}", self.number, self.changes);
@@ -285,18 +250,4 @@ impl SimulatedReplica {
     pub(super) fn view(&self) -> Option<Arc<ClusterView>> {
         self.running.as_ref().map(|running| running.log.view())
     }
-}
-
-fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let from = entry?.path();
-        let to = to.join(from.file_name().unwrap_or_default());
-        if from.is_dir() {
-            copy_files(&from, &to)?;
-        } else {
-            fs::copy(&from, &to)?;
-        }
-    }
-    Ok(())
 }

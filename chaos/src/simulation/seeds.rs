@@ -31,7 +31,8 @@ pub struct SeedReport {
 /// Runs `replay SEED --output json` of `program`, which is `convoy-chaos`, with `flags` for each of `seeds`, so many at
 /// once as `jobs` says. `progress` hears of each as it ends. The reports are in the order of the seeds.
 pub fn run_all(
-    (program, flags): (&Path, &[String]),
+    program: &Path,
+    flags: &[String],
     seeds: impl Iterator<Item = u64> + Send,
     jobs: usize,
     progress: impl Fn(&SeedReport) + Sync,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, ops::Range, pin::pin, time::Duration};
 
 use convoy_picking::endpoints::ListedEndpoint;
+use convoy_simulation::{are_one_cluster, describe, last_applied};
 use futures_util::future;
 use tokio::time::Instant;
 
@@ -14,8 +15,8 @@ use super::{
     traffic::{ClientRequest, ClientTraffic},
 };
 use crate::promises::{
-    AnswerOutcome, AppliedState, ClusterObservation, EndpointObservation, GatewayAnswer,
-    PoolRoomObservation, Promise, ReplicaObservation,
+    self, AnswerOutcome, AppliedState, ClusterObservation, Configured, EndpointObservation,
+    GatewayAnswer, PoolRoomObservation, Promise, ReplicaObservation,
 };
 
 /// For replicas to become one cluster: the wait for a leader, a disk that is tried again, and the joining.
@@ -71,8 +72,9 @@ pub struct BrokenPromise {
 
 impl ClusterSimulation {
     pub(super) fn new(
-        (around, replicas): (SimulatedMachines, Vec<SimulatedReplica>),
-        (promises, load_age_max): (Vec<Box<dyn Promise>>, Duration),
+        around: SimulatedMachines,
+        replicas: Vec<SimulatedReplica>,
+        configured: &Configured,
         course: Course,
         random: fastrand::Rng,
     ) -> Self {
@@ -81,8 +83,8 @@ impl ClusterSimulation {
             replicas,
             random,
             traffic: ClientTraffic::default(),
-            promises,
-            load_age_max,
+            promises: promises::all(configured),
+            load_age_max: configured.load_age_max,
             journal: Vec::new(),
             faults: 0,
             disks_lost: 0,
@@ -394,5 +396,39 @@ impl ClusterSimulation {
             let ended = |engine: &mut Engine| engine.running = engine.running.saturating_sub(1);
             self.around.engines.change(endpoint, ended);
         }
+    }
+
+    /// Whether all replicas run, are one cluster with as many voters as it should have, and have applied the same.
+    pub(super) fn agrees(&self) -> bool {
+        let views: Vec<_> = self.replicas.iter().map(SimulatedReplica::view).collect();
+        let Some(views) = views.into_iter().collect::<Option<Vec<_>>>() else { return false };
+        let last = views.iter().map(|view| view.last).max();
+        let applied =
+            |replica: &SimulatedReplica| last_applied(replica.running.as_ref()?.log.published());
+        let is_kept = |replica: &SimulatedReplica| {
+            let running = replica.running.as_ref();
+            running.is_some_and(|running| running.log.location().problem().is_none())
+        };
+        are_one_cluster(&views, views.len())
+            && self.replicas.iter().all(|replica| applied(replica) >= last && is_kept(replica))
+    }
+
+    /// What each replica says of the cluster.
+    pub(super) fn described(&self) -> String {
+        let described = self.replicas.iter().map(|replica| {
+            let Some(running) = &replica.running else {
+                return format!("{} is down", replica.name);
+            };
+            let said = describe(&running.log.view(), last_applied(running.log.published()));
+            format!("{}: {said}, log trouble {:?}", replica.name, running.log.location().problem())
+        });
+        described.collect::<Vec<_>>().join("; ")
+    }
+
+    /// Whether every replica knows the load of every endpoint.
+    pub(super) fn knows_loads(&self) -> bool {
+        let servers = self.around.engines.lock().len();
+        let running = self.replicas.iter().filter(|replica| replica.running.is_some());
+        running.into_iter().all(|replica| replica.knows_loads(servers, self.load_age_max))
     }
 }

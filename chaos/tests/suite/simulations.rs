@@ -13,7 +13,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_convoy-chaos");
 const SEEDS_MAX: u64 = 200;
 
 fn report(seed: u64, flags: &[String]) -> SeedReport {
-    run_all((Path::new(PROGRAM), flags), seed..=seed, 1, |_| {}).unwrap().remove(0)
+    run_all(Path::new(PROGRAM), flags, seed..=seed, 1, |_| {}).unwrap().remove(0)
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io,
+    fs, io,
     ops::{Bound, RangeBounds},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -31,7 +31,7 @@ pub struct Disks {
 /// A log. Clones are the same.
 #[derive(Clone, Debug, Default)]
 pub struct SimulatedLog {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<LogContents>>,
     /// Wakes the writes that hang, in their order.
     faults_changed: Arc<Notify>,
 }
@@ -50,7 +50,7 @@ pub struct DiskFaults {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LogContents {
     vote: Option<Vote>,
     entries: BTreeMap<u64, Entry>,
     purged: Option<LogId>,
@@ -75,7 +75,7 @@ impl Disks {
     }
 
     /// Changes every log below `directory`.
-    fn each(&self, directory: &Path, mut change: impl FnMut(&mut State)) {
+    fn each(&self, directory: &Path, mut change: impl FnMut(&mut LogContents)) {
         for (path, log) in self.logs().iter() {
             if path.starts_with(directory) {
                 change(&mut log.state());
@@ -88,9 +88,11 @@ impl Disks {
         LogStorage::of(self.clone())
     }
 
-    /// Removes the logs below `directory`.
-    pub fn forget(&self, directory: &Path) {
+    /// Empties the disk that `directory` is on: its logs, and the files beside them.
+    pub fn wipe(&self, directory: &Path) {
         self.logs().retain(|path, _| !path.starts_with(directory));
+        // There is none before the first start.
+        let _missing = fs::remove_dir_all(directory);
     }
 
     /// Marks the logs below `directory` as closed: their process has ended.
@@ -98,7 +100,7 @@ impl Disks {
         self.each(directory, |log| log.is_open = false);
     }
 
-    /// Has the machine crash that writes below `directory`. Of what was not synced `random` keeps a part.
+    /// Crashes the machine that writes below `directory`. A random part of what was not synced is kept.
     pub fn crash(&self, directory: &Path, random: &mut fastrand::Rng) {
         for (path, log) in self.logs().iter_mut() {
             if !path.starts_with(directory) {
@@ -143,19 +145,44 @@ impl Disks {
         faults.map(|(_, faults)| *faults).unwrap_or_default()
     }
 
-    /// Gives `to` a copy of the logs below `from`.
-    pub fn copy(&self, from: &Path, to: &Path) {
+    /// Replaces the disk at `to` with a copy of the one at `from`: its logs, and the files beside them.
+    pub fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.wipe(to);
         let mut logs = self.logs();
         let copies = logs.iter().filter_map(|(path, log)| {
             let path = to.join(path.strip_prefix(from).ok()?);
             Some((path, log.copy()))
         });
         let copies: Vec<_> = copies.collect();
-        logs.retain(|path, _| !path.starts_with(to));
         logs.extend(copies);
+        copy_files(from, to)
     }
 
-    /// Whether a batch in any log is one in which `finds` finds something.
+    /// Keeps a copy of the disk at `directory`, in place of an earlier one.
+    pub fn back_up(&self, directory: &Path) -> io::Result<()> {
+        self.copy(directory, &backup_of(directory))
+    }
+
+    pub fn has_backup(&self, directory: &Path) -> bool {
+        backup_of(directory).exists()
+    }
+
+    /// Replaces the disk at `directory` with the copy that was kept of it.
+    pub fn restore(&self, directory: &Path) -> io::Result<()> {
+        self.copy(&backup_of(directory), directory)
+    }
+
+    /// Puts each of two disks in the place of the other.
+    pub fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        let aside = one.with_extension("exchanged");
+        for (from, to) in [(one, &*aside), (other, one), (&*aside, other)] {
+            self.copy(from, to)?;
+        }
+        self.wipe(&aside);
+        Ok(())
+    }
+
+    /// Whether `finds` is true of a batch in any log.
     pub fn contain(&self, finds: impl Fn(&[u8]) -> bool) -> bool {
         let logs = self.logs();
         logs.values().any(|log| {
@@ -176,6 +203,24 @@ impl Disks {
     pub fn corrupt_next(&self, directory: &Path, batch: &Bytes) {
         self.each(directory, |log| log.corrupt_next = Some(Payload(batch.clone())));
     }
+}
+
+fn backup_of(directory: &Path) -> PathBuf {
+    directory.with_extension("backup")
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let from = entry?.path();
+        let to = to.join(from.file_name().unwrap_or_default());
+        if from.is_dir() {
+            copy_files(&from, &to)?;
+        } else {
+            fs::copy(&from, &to)?;
+        }
+    }
+    Ok(())
 }
 
 impl Storage for Disks {
@@ -206,19 +251,19 @@ impl Storage for Disks {
 }
 
 impl SimulatedLog {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LogContents> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn copy(&self) -> Self {
-        let State { vote, entries, purged, committed, synced, .. } = &*self.state();
-        let state = State {
+        let LogContents { vote, entries, purged, committed, synced, .. } = &*self.state();
+        let state = LogContents {
             vote: *vote,
             entries: entries.clone(),
             purged: *purged,
             committed: *committed,
             synced: *synced,
-            ..State::default()
+            ..LogContents::default()
         };
         Self { state: Arc::new(Mutex::new(state)), ..Self::default() }
     }

@@ -1,8 +1,6 @@
 //! A network in memory: delays, losses, partitions, hosts that are gone. Libraries for this simulate sockets, which links
 //! do not need here.
 
-mod port;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -13,24 +11,26 @@ use std::{
 use bytes::Bytes;
 use convoy_raft::{
     peers::Address,
-    transport::{Frames, Lane, LinkError, ServePeers, Transport},
+    transport::{Caller, Destination, Frames, Lane, LinkError, ServePeers, Transport},
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use xxhash_rust::xxh3::xxh3_64;
-
-use self::port::NetworkPort;
 
 /// The network that all replicas are on. Clones are the same.
 #[derive(Clone)]
 pub struct SimulatedNetwork {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<NetworkConditions>>,
     /// A host that stood still goes on.
     went_on: Arc<Notify>,
     began_at: tokio::time::Instant,
 }
 
-struct State {
+struct NetworkConditions {
     hosts: BTreeMap<Address, SimulatedHost>,
     /// Each of these two finds the other's port closed.
     walls: BTreeSet<(Address, Address)>,
@@ -85,7 +85,7 @@ struct SimulatedHost {
 
 impl SimulatedNetwork {
     pub fn new(seed: u64) -> Self {
-        let state = State {
+        let state = NetworkConditions {
             hosts: BTreeMap::new(),
             walls: BTreeSet::new(),
             cuts: BTreeSet::new(),
@@ -129,7 +129,7 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Has each of two hosts refuse the other's connections.
+    /// Makes each of two hosts refuse the other's connections.
     pub fn wall_off(&self, one: &Address, other: &Address) {
         let pairs = [(one.clone(), other.clone()), (other.clone(), one.clone())];
         self.state().walls.extend(pairs);
@@ -140,12 +140,12 @@ impl SimulatedNetwork {
         self.state().cuts.insert((from.clone(), to.clone()));
     }
 
-    /// Has a host stand still: what it sends, and what it is sent, arrives when it goes on.
+    /// Halts a host: what it sends, and what it is sent, arrives when it goes on.
     pub fn halt(&self, host: &Address) {
         self.state().halted.insert(host.clone());
     }
 
-    /// Has a host go on.
+    /// Lets a halted host go on.
     pub fn go_on(&self, host: &Address) {
         self.state().halted.remove(host);
         self.went_on.notify_waiters();
@@ -193,7 +193,7 @@ impl SimulatedNetwork {
         self.state().held_up = lane;
     }
 
-    /// Has `tap` see every message.
+    /// Shows every message to `tap`.
     pub fn tap(&self, tap: impl Fn(&[u8]) + Send + Sync + 'static) {
         self.state().tap = Some(Arc::new(tap));
     }
@@ -213,14 +213,15 @@ impl SimulatedNetwork {
         self.show(message);
         let Some((delay, host)) = self.way(from, to) else { return 0 };
         let arrives = 1 + u32::from(self.happens(|faults| faults.doubled));
-        self.arrive((from, to), delay).await;
+        self.arrive(from, to, delay).await;
         if host.serve.is_some() { arrives } else { 0 }
     }
 
     /// Frames of a stream as they arrive. It breaks with the first that is lost, or with the life of one of the hosts.
     pub fn carry(
         &self,
-        (from, to): (Address, Address),
+        from: Address,
+        to: Address,
         frames: impl stream::Stream<Item = Result<Bytes, LinkError>> + Send + Unpin + 'static,
     ) -> Frames {
         let lives = (self.life_of(&from), self.life_of(&to));
@@ -231,7 +232,7 @@ impl SimulatedNetwork {
                 if let Ok(frame) = &frame {
                     network.show(frame);
                 }
-                if network.travel((&from, &to), lives).await {
+                if network.travel(&from, &to, lives).await {
                     Some((frame, Some((frames, network, from, to))))
                 } else {
                     Some((Err(LinkError::Closed), None))
@@ -240,7 +241,7 @@ impl SimulatedNetwork {
         read_ahead(carried.boxed())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, NetworkConditions> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -272,7 +273,7 @@ impl SimulatedNetwork {
     }
 
     /// Waits for the delay of a message, and for both hosts to go on.
-    async fn arrive(&self, (from, to): (&Address, &Address), delay: Duration) {
+    async fn arrive(&self, from: &Address, to: &Address, delay: Duration) {
         tokio::time::sleep(delay).await;
         while self.is_halted(from) || self.is_halted(to) {
             self.goes_on(from).await;
@@ -281,9 +282,9 @@ impl SimulatedNetwork {
     }
 
     /// Waits for the delay of a message. False if it is lost.
-    async fn travel(&self, (from, to): (&Address, &Address), lives: (u32, u32)) -> bool {
+    async fn travel(&self, from: &Address, to: &Address, lives: (u32, u32)) -> bool {
         let Some((delay, _)) = self.way(from, to) else { return false };
-        self.arrive((from, to), delay).await;
+        self.arrive(from, to, delay).await;
         self.reaches(from, to) && lives == (self.life_of(from), self.life_of(to))
     }
 
@@ -292,7 +293,7 @@ impl SimulatedNetwork {
     }
 }
 
-impl State {
+impl NetworkConditions {
     /// The receiver of what `from` sends to `to`; `None` if it is lost.
     fn host(&self, from: &Address, to: &Address) -> Option<SimulatedHost> {
         let pair = (from.clone(), to.clone());
@@ -305,6 +306,76 @@ impl State {
             host.serve = None;
         }
         Some(host)
+    }
+}
+
+/// What the replica at `own` calls others through.
+struct NetworkPort {
+    network: SimulatedNetwork,
+    own: Address,
+}
+
+impl Transport for NetworkPort {
+    fn call(
+        &self,
+        to: &Destination,
+        question: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, LinkError>> {
+        let (network, own, to) = (self.network.clone(), self.own.clone(), to.address.clone());
+        let late = LinkError::TimedOut { to: to.to_string(), timeout };
+        let asking = async move {
+            network.show(&question);
+            let lives = (network.life_of(&to), network.life_of(&own));
+            let Some((delay, host)) = network.way(&own, &to) else {
+                // Messages into a partition are lost.
+                return std::future::pending().await;
+            };
+            network.arrive(&own, &to, delay).await;
+            let serve = host.serve.ok_or_else(|| vacant(&to))?;
+            if network.happens(|faults| faults.doubled) {
+                // As from a caller that got no answer and asked again.
+                let _lost = serve.call(Caller::default(), question.clone()).await;
+            }
+            let answer = serve.call(Caller::default(), question).await?;
+            network.show(&answer);
+            if network.travel(&to, &own, lives).await {
+                Ok(answer)
+            } else {
+                std::future::pending().await
+            }
+        };
+        async move { tokio::time::timeout(timeout, asking).await.unwrap_or(Err(late)) }.boxed()
+    }
+
+    fn stream(
+        &self,
+        to: &Destination,
+        lane: Lane,
+        frames: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'static, Result<Frames, LinkError>> {
+        let (network, own, to) = (self.network.clone(), self.own.clone(), to.address.clone());
+        async move {
+            if network.state().held_up == Some(lane) {
+                return std::future::pending().await;
+            }
+            let serve = network.way(&own, &to).and_then(|(_, host)| host.serve);
+            let serve = serve.ok_or_else(|| vacant(&to))?;
+            let there = network.carry(own.clone(), to.clone(), frames.map(Ok));
+            let answers = serve.stream(Caller::default(), lane, there).await?;
+            Ok(network.carry(to, own, answers))
+        }
+        .boxed()
+    }
+}
+
+fn vacant(to: &Address) -> LinkError {
+    LinkError::Vacant { to: to.to_string() }
+}
+
+impl fmt::Debug for NetworkPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("NetworkPort").field(&self.own).finish()
     }
 }
 

@@ -15,6 +15,9 @@ mod audits;
 mod batches;
 
 #[cfg(test)]
+mod catching_up;
+
+#[cfg(test)]
 mod clusters;
 
 #[cfg(test)]
@@ -52,9 +55,6 @@ mod snapshot_files;
 
 #[cfg(test)]
 mod successions;
-
-#[cfg(test)]
-mod trio;
 
 #[cfg(test)]
 mod types;

@@ -166,7 +166,7 @@ fn replicas_that_all_get_other_names_keep_their_index() {
     }
 }
 
-/// Has all but one replica, the leader among them, come back with disks from before the index was filled. Returns the
+/// Restarts all but one replica, the leader among them, with disks from before the index was filled. Returns the
 /// remaining one, which is down.
 async fn restore_all_but_one(simulation: &mut Simulation) -> usize {
     let all = 0..simulation.replicas.len();

@@ -16,12 +16,15 @@ use convoy_raft::{
     cluster::{Cluster, ClusterTiming, Config, Founding, Merger, NoNames, RoleView, start},
     forming,
     identity::ReplicaName,
-    machine::{MachineDigest, Threads},
+    machine::{Applier, MachineDigest, Threads},
     membership,
     peers::{Address, Peers, Resolve},
     store::StoreLocation,
 };
-use convoy_simulation::{DiskFaults, Disks, MessageFaults, SimulatedNetwork};
+use convoy_simulation::{
+    DiskFaults, Disks, MessageFaults, SimulatedNetwork, address, are_one_cluster, describe,
+    last_applied,
+};
 use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 
@@ -38,7 +41,6 @@ pub(crate) struct Simulation {
     pub(crate) adds_own: bool,
     /// Without peers, those that start neither call others nor listen.
     pub(crate) has_peers: bool,
-    directory: tempfile::TempDir,
 }
 
 pub(crate) struct Replica {
@@ -54,13 +56,11 @@ pub(crate) fn simulate<F: Future<Output = ()>>(
     count: u16,
     test: impl FnOnce(Simulation) -> F,
 ) {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(async {
+    convoy_simulation::runtime().unwrap().block_on(async {
         let directory = tempfile::tempdir().unwrap();
         let replicas = (0..count).map(|i| Replica {
             name: ReplicaName::new(format!("epp-{i}")).unwrap(),
-            address: format!("10.0.0.{}:9010", i + 1).parse().unwrap(),
+            address: address(i as u8),
             directory: directory.path().join(format!("epp-{i}")),
             running: None,
         });
@@ -73,7 +73,6 @@ pub(crate) fn simulate<F: Future<Output = ()>>(
             declared: count,
             adds_own: false,
             has_peers: true,
-            directory,
         };
         test(simulation).await;
     });
@@ -183,7 +182,7 @@ impl Simulation {
         self.kill(of).await;
     }
 
-    /// Has each write to the disk of a replica take so long.
+    /// Delays each write to the disk of a replica.
     pub(crate) fn slow_disk(&self, of: usize, sync_delay: Duration) {
         let faults = DiskFaults { sync_delay, ..DiskFaults::default() };
         self.disks.set_faults(&self.replicas[of].directory, faults);
@@ -209,37 +208,26 @@ impl Simulation {
 
     /// Keeps a copy of the disk of a replica that does not run.
     pub(crate) fn back_up(&self, of: usize) {
-        assert!(self.replicas[of].running.is_none(), "stop it first");
-        self.copy_disk(&self.replicas[of].directory, &self.backup(of));
+        self.disks.back_up(self.unused_disk(of)).unwrap();
     }
 
     /// Gives a replica the copy that was kept.
-    pub(crate) fn restore(&mut self, of: usize) {
-        self.wipe(of);
-        self.copy_disk(&self.backup(of), &self.replicas[of].directory);
+    pub(crate) fn restore(&self, of: usize) {
+        self.disks.restore(self.unused_disk(of)).unwrap();
     }
 
     /// Gives a replica a copy of another one's disk.
-    pub(crate) fn copy_from(&mut self, of: usize, other: usize) {
-        self.wipe(of);
-        self.copy_disk(&self.replicas[other].directory, &self.replicas[of].directory);
+    pub(crate) fn copy_from(&self, of: usize, other: usize) {
+        self.disks.copy(&self.replicas[other].directory, self.unused_disk(of)).unwrap();
     }
 
-    fn backup(&self, of: usize) -> PathBuf {
-        self.directory.path().join(format!("backup-{of}"))
+    pub(crate) fn wipe(&self, of: usize) {
+        self.disks.wipe(self.unused_disk(of));
     }
 
-    fn copy_disk(&self, from: &Path, to: &Path) {
-        self.disks.copy(from, to);
-        let copied = std::process::Command::new("cp").arg("-r").args([from, to]).status();
-        assert!(copied.unwrap().success());
-    }
-
-    pub(crate) fn wipe(&mut self, of: usize) {
-        let replica = &self.replicas[of];
-        assert!(replica.running.is_none(), "stop it first");
-        self.disks.forget(&replica.directory);
-        std::fs::remove_dir_all(&replica.directory).unwrap();
+    fn unused_disk(&self, of: usize) -> &Path {
+        assert!(self.replicas[of].running.is_none(), "stop it first");
+        &self.replicas[of].directory
     }
 
     /// Puts `batch` into a replica's log in place of the next entry.
@@ -302,26 +290,13 @@ impl Simulation {
     /// everything.
     pub(crate) fn is_settled(&self) -> bool {
         let views: Vec<_> = self.running().map(|(_, cluster)| cluster.view()).collect();
-        let Some(first) = views.first() else { return false };
-        let should = match views.len().min(5) {
-            // One of three that votes alone would lead on in a partition.
-            2 if 2 < self.declared => 2,
-            most => most - usize::from(most % 2 == 0),
-        };
-        let together = views.iter().all(|view| {
-            let voters = || view.replicas.iter().filter(|replica| replica.voter);
-            let live = voters().filter(|replica| replica.alive).count();
-            view.led
-                && view.generation == first.generation
-                && voters().count() == should
-                && live == should
-        });
-        let last = views.iter().map(|view| view.last).max().unwrap_or(0);
-        let applied = |cluster: &Cluster| {
-            cluster.published().and_then(|published| published.applied).map(|at| at.index)
-        };
-        let caught_up = self.running().all(|(_, cluster)| applied(cluster) == Some(last));
-        together && caught_up && !self.is_changing()
+        let last = views.iter().map(|view| view.last).max();
+        let caught_up = self.running().all(|(_, one)| last_applied(one.published()) == last);
+        are_one_cluster(&views, self.declared.into()) && caught_up && !self.is_changing()
+    }
+
+    pub(crate) fn applier(&self, of: usize) -> Applier {
+        self.cluster(of).applier().borrow().clone().unwrap()
     }
 
     /// Whether a replica knows of an unfinished change of voters.
@@ -332,17 +307,16 @@ impl Simulation {
 
     pub(crate) async fn digests(&self) -> Vec<MachineDigest> {
         let mut found = Vec::new();
-        for (_, cluster) in self.running() {
-            let applier = cluster.applier().borrow().clone().unwrap();
-            found.push(applier.digest().await.unwrap().1);
+        for (of, _) in self.running() {
+            found.push(self.applier(of).digest().await.unwrap().1);
         }
         found
     }
 
     pub(crate) fn describe(&self) -> String {
         let views = self.running().map(|(of, cluster)| {
-            let applied = cluster.published().and_then(|published| published.applied);
-            format!("{}: {:?}\n  applied {applied:?}", self.replicas[of].name, cluster.view())
+            let said = describe(&cluster.view(), last_applied(cluster.published()));
+            format!("{}: {said}", self.replicas[of].name)
         });
         views.collect::<Vec<_>>().join("\n")
     }
