@@ -4,12 +4,11 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use openraft::{EntryPayload, storage::RaftLogReader};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Proposal, ProposeError, SharedCluster};
 use crate::{
-    batch::{Batch, EndpointChange, Item},
+    batch::Batch,
     identity::{Generation, ReplicaName, Seat},
     membership::Application,
     network::{NetworkLinks, refused, unexpected},
@@ -20,7 +19,6 @@ use crate::{
             encode,
         },
     },
-    types::Types,
 };
 
 /// Frames that wait to be sent. The other side reads them at the speed of its log.
@@ -28,9 +26,6 @@ const FRAMES_WAITING_MAX: usize = 4;
 
 /// Batches sent without a response yet.
 const UNANSWERED_MAX: usize = 64;
-
-/// Entries read at once to be proposed again.
-const READ_ENTRIES: u64 = 32;
 
 /// A stream of batches to one leader.
 struct ToLeader {
@@ -158,52 +153,6 @@ pub(super) async fn apply(
     let WireAnswer::Seat(seat) = answer else { return Err(unexpected("seat")) };
     let right = seat.generation == generation && seat.lineage.is_bounded();
     if right { Ok(*seat) } else { Err(unexpected("seat in the requested log")) }
-}
-
-/// The sightings of a log from `from` on, and the endpoints that joined, in batches that the leader of another log can
-/// take.
-pub(super) async fn sightings<R: RaftLogReader<Types>>(
-    reader: &mut R,
-    from: u64,
-    end: u64,
-) -> std::io::Result<Vec<Batch>> {
-    let mut found = Vec::new();
-    let mut at = from;
-    while at < end {
-        let upto = end.min(at + READ_ENTRIES);
-        for entry in reader.try_get_log_entries(at..upto).await? {
-            let EntryPayload::Normal(payload) = entry.payload else { continue };
-            let Ok(mut batch) = Batch::decode(&payload.0) else { continue };
-            batch.items.retain(is_known_elsewhere);
-            if !batch.items.is_empty() {
-                found.push(batch);
-            }
-        }
-        at = upto;
-    }
-    Ok(found)
-}
-
-/// Whether an item means the same in another log of the cluster. A log that has just begun has no endpoints, and refuses
-/// sightings of those that have not joined.
-fn is_known_elsewhere(item: &Item) -> bool {
-    matches!(item, Item::Sighted(_) | Item::Endpoint(EndpointChange::Joined { .. }))
-}
-
-/// Adds to the age of sightings of another log the time to its last stamp.
-pub(super) fn aged(mut batches: Vec<Batch>) -> Vec<Batch> {
-    let last = batches.iter().map(|batch| batch.stamp).max().unwrap_or_default();
-    for batch in &mut batches {
-        let since = u32::try_from(last.0.saturating_sub(batch.stamp.0)).unwrap_or(u32::MAX);
-        for item in &mut batch.items {
-            if let Item::Sighted(sighted) = item {
-                sighted.age_ms = sighted.age_ms.saturating_add(since);
-            }
-        }
-        // The new leader stamps them.
-        batch.stamp = convoy_prefix_index::Stamp::default();
-    }
-    batches
 }
 
 /// Proposes batches to the leader of another log, and waits for all responses.

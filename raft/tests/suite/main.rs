@@ -21,6 +21,9 @@ mod catching_up;
 mod clusters;
 
 #[cfg(test)]
+mod forks;
+
+#[cfg(test)]
 mod forming;
 
 #[cfg(test)]

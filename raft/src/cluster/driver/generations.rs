@@ -2,18 +2,19 @@
 
 use std::{error::Error, num::NonZeroU16, path::PathBuf, sync::Arc};
 
-use convoy_prefix_index::Endpoint;
+use convoy_prefix_index::{Endpoint, Origin};
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 use tracing::Instrument as _;
 
 use super::{OpenSeat, ReplicaDriver, WorkDone};
 use crate::{
-    batch::{BATCH_ITEMS_MAX, Batch, EndpointChange, Formed, Item, SEMANTICS_FIRST},
+    batch::{Batch, EndpointChange, Formed, Item, SEMANTICS_FIRST},
     cluster::{
         SharedCluster, Storage,
         data_directory::DataDirectory,
-        leader_link::{self, aged, propose_again, sightings},
+        leader_link::{self, propose_again},
+        older_log::{OlderLog, in_batches},
     },
     forming::{FormingEvent, Offer},
     identity::{ClusterId, DiskId, Generation, ReplicaName, Seat},
@@ -158,7 +159,7 @@ impl GenerationStart {
                 let id = machine.fresh_id();
                 let position = LogPosition { term: 0, leader: id, index: last + 1 };
                 machine.reform(formed.generation, Founder { id, name, disk, position })?;
-                (machine, id, read_sightings(log, Some(last)).await)
+                (machine, id, OlderLog::read(log, Some(last)).await.missing)
             }
         };
         let seat = machine.facts().cluster.as_ref().ok_or("the state has no cluster")?.seat(id);
@@ -178,41 +179,24 @@ async fn propose_missing<L: RaftLogStorage<Types>>(
     generation: Generation,
     places: &IndexedEndpoints,
 ) -> Result<(), LinkError> {
-    let held = seat.lineage.holds(generation);
-    let mut batches = aged(read_sightings(log, held).await);
-    if batches.is_empty() {
+    let older = OlderLog::read(log, seat.lineage.holds(generation)).await;
+    if older.missing.is_empty() {
         return Ok(());
     }
+    // The same in every attempt to join, so that what an earlier one brought is not applied twice.
+    let origin = Origin { replica: seat.id, start: generation.random };
+    let completing = shared.links.threads.run(move || older.with_bases(origin));
+    let missing = completing.await.map_err(|_stops| LinkError::Closed)?;
     // The leader of a log that has just begun may not have proposed its pool. Sightings of other endpoints are refused.
     let joined = places.iter().map(|(&address, &(incarnation, place))| {
         let endpoint = Endpoint::new(address, incarnation);
         let capacity_blocks = place.capacity_blocks;
         Item::Endpoint(EndpointChange::Joined { endpoint, replaces: None, capacity_blocks })
     });
-    let joined: Vec<_> = joined.collect();
-    let joining = joined
-        .chunks(BATCH_ITEMS_MAX)
-        .map(|items| Batch { items: items.to_vec(), ..Batch::default() });
-    batches.splice(..0, joining);
+    let batches = in_batches(joined.chain(missing));
     let (count, timeout) = (batches.len(), shared.timing.answer);
     let offered = propose_again(&shared.links, leader, seat.generation, &batches, timeout);
     let taken = offered.await?;
     tracing::info!(count, taken, %generation, "proposed again the sightings of an older log");
     Ok(())
-}
-
-/// The sightings after index `held`. Unreadable ones are lost, which costs cache misses.
-async fn read_sightings<L: RaftLogStorage<Types>>(mut log: L, held: Option<u64>) -> Vec<Batch> {
-    let read = async {
-        let state = log.get_log_state().await?;
-        let kept = state.last_purged_log_id.map_or(0, |id| id.index + 1);
-        let end = state.last_log_id.map_or(0, |id| id.index + 1);
-        let from = held.map_or(0, |held| held + 1).max(kept);
-        let mut reader = log.get_log_reader().await;
-        sightings(&mut reader, from, end).await
-    };
-    read.await.unwrap_or_else(|fault: std::io::Error| {
-        tracing::error!(%fault, "cannot read an older log; the sightings that only it had are lost");
-        Vec::new()
-    })
 }

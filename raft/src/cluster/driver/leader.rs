@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     batch::{Batch, ClusterChange, Item, SEMANTICS_KNOWN, Semantics},
-    cluster::{Applicant, ProposeError, Seated, SharedCluster, Storage, leader_link::aged},
+    cluster::{Applicant, ProposeError, Seated, SharedCluster, Storage, older_log::aged},
     identity::ReplicaName,
     machine::StateMachine,
     membership::{

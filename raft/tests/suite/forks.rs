@@ -1,0 +1,94 @@
+//! Sightings that only the log of a generation has which is given up for another.
+
+use convoy_prefix_index::{BlockHash, Endpoint, Incarnation, Origin, Sequence};
+use convoy_raft::{
+    batch::{Batch, EndpointChange, HELD_HASHES_MAX, Item, SightedBlocks, SightingItem},
+    cluster::Cluster,
+};
+
+use crate::{
+    clusters::{REFORM_TIMEOUT, SETTLE_TIMEOUT, settle, write},
+    history::hash,
+    simulated::{Simulation, simulate},
+};
+
+fn endpoint(port: u16, incarnation: u64) -> Endpoint {
+    Endpoint::new(([10, 1, 0, 1], port).into(), Incarnation(incarnation))
+}
+
+fn joined(endpoint: Endpoint, replaces: Option<Incarnation>) -> Item {
+    Item::Endpoint(EndpointChange::Joined { endpoint, replaces, capacity_blocks: 100_000 })
+}
+
+/// `endpoint` holds `chain`, of which the index knows the first `known` blocks.
+fn held(origin: u64, endpoint: Endpoint, chain: &[BlockHash], known: usize) -> Item {
+    let (before, after) = chain.split_at(known);
+    let seen = SightedBlocks::Held { base: before.last().copied(), hashes: after.to_vec() };
+    let origin = Origin { replica: origin, start: 1 };
+    Item::Sighted(SightingItem { origin, sequence: Sequence(1), endpoint, age_ms: 0, seen })
+}
+
+async fn write_each(simulation: &Simulation, at: usize, items: Vec<Item>) {
+    for item in items {
+        let batch = Batch { items: vec![item], ..Batch::default() };
+        write(simulation, at, batch.encode().unwrap()).await;
+    }
+}
+
+/// How many blocks of `chain` the endpoint holds.
+fn depth(cluster: &Cluster, endpoint: Endpoint, chain: &[BlockHash]) -> usize {
+    let published = cluster.published().unwrap();
+    let mut depths = vec![0; published.reader.slots()];
+    published.reader.depths(chain, &mut depths);
+    depths[published.places[&endpoint.address()].1.slot.0 as usize] as usize
+}
+
+/// Writes `common` to the log of two replicas, and cuts them apart until each has a generation. Then writes `given_up`
+/// to the older one and `kept` to the newer one, and lets them become one.
+async fn fork(
+    simulation: &mut Simulation,
+    common: Vec<Item>,
+    given_up: Vec<Item>,
+    kept: Vec<Item>,
+) {
+    simulation.start_all();
+    settle(simulation).await;
+    write_each(simulation, 0, common).await;
+    settle(simulation).await;
+    let voter = simulation.leader().unwrap();
+    let other = 1 - voter;
+    simulation.net.put(&simulation.replicas[other].address, 1);
+    let has_formed = |all: &Simulation| {
+        let view = all.cluster(other).view();
+        view.led && all.cluster(voter).view().generation < view.generation
+    };
+    simulation.eventually(REFORM_TIMEOUT, has_formed).await;
+    write_each(simulation, voter, given_up).await;
+    write_each(simulation, other, kept).await;
+    simulation.net.heal();
+    simulation.eventually(SETTLE_TIMEOUT, Simulation::is_settled).await;
+}
+
+#[test]
+fn a_sighting_is_kept_though_the_other_log_has_forgotten_the_blocks_that_it_continues() {
+    for (blocks, is_after_fork) in [(9, false), (9, true), (3 * HELD_HASHES_MAX, false)] {
+        simulate(1, 2, async |mut simulation| {
+            let chain: Vec<_> = (0..blocks as u64).map(hash).collect();
+            let (third, restarts, stays) = (blocks / 3, endpoint(1, 1), endpoint(2, 1));
+            let mut common = vec![joined(restarts, None), joined(stays, None)];
+            let mut given_up = Vec::new();
+            let first = if is_after_fork { &mut given_up } else { &mut common };
+            first.push(held(1, restarts, &chain[..third], 0));
+            first.push(held(2, restarts, &chain[..2 * third], third));
+            // It leaves the other endpoint's chain before that ends.
+            let own = [&chain[..2 * third - 1], &chain[2 * third..]].concat();
+            given_up.push(held(3, stays, &own, 2 * third - 1));
+            let kept = vec![joined(endpoint(1, 2), Some(Incarnation(1)))];
+            fork(&mut simulation, common, given_up, kept).await;
+            for (_, cluster) in simulation.running() {
+                assert_eq!(depth(cluster, stays, &own), own.len(), "of {blocks} blocks");
+                assert_eq!(depth(cluster, restarts, &own), 0);
+            }
+        });
+    }
+}
