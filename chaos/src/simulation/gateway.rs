@@ -14,7 +14,7 @@ use convoy_proto::{
     hot::DESTINATION,
 };
 use convoy_serving::{
-    extproc::{Exchange, Flow, Service, ThreadContext},
+    extproc::{CallingGateway, Exchange, Flow, Service, ThreadContext},
     prefix::{PromptQuery, PromptScratch},
     queue::{QueueVerdict, ReplyAddress},
 };
@@ -92,7 +92,7 @@ impl Gateway {
         let objective = if client.is_urgent { URGENT } else { "" };
         let own = [(FAIRNESS_ID, tenant.as_str()), (OBJECTIVE, objective)];
         let messages = request_with(&body, own.iter().filter(|(_, value)| !value.is_empty()));
-        let mut exchange = Exchange::open(&self.context, now);
+        let mut exchange = Exchange::open(CallingGateway::default(), &self.context, now);
         let parts = match exchanged(&mut exchange, &mut self.context, messages) {
             Ok((parts, Flow::Waits)) if parts.is_empty() => {
                 let (connection, verdict) = mpsc::unbounded_channel();

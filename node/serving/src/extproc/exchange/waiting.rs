@@ -32,7 +32,7 @@ pub(super) struct OpenWait {
 
 impl Exchange {
     /// Queues the request after [`Flow::Waits`]. The verdict is sent to `address`, for [`Self::on_verdict`].
-    pub(crate) fn wait(
+    pub fn wait(
         &mut self,
         address: ReplyAddress,
         context: &mut ThreadContext,
@@ -78,7 +78,7 @@ impl Exchange {
     }
 
     /// True while the request waits in the queue.
-    pub(crate) fn waits(&self) -> bool {
+    pub fn waits(&self) -> bool {
         self.queued.is_some()
     }
 
@@ -97,7 +97,7 @@ impl Exchange {
     }
 
     /// Ends the wait, or the request.
-    pub(crate) fn on_verdict(
+    pub fn on_verdict(
         &mut self,
         verdict: QueueVerdict,
         context: &mut ThreadContext,
