@@ -44,8 +44,8 @@ impl ChildSpec {
         Self { name, policy, start: Box::new(start) }
     }
 
-    /// An actor that runs one task and takes no messages. Every start calls `work` for a new task, which returns
-    /// only when it fails.
+    /// An actor that runs one task. Every start calls `work` for a new task, which returns only when it fails. It may
+    /// take messages from an [`inbox`](crate::inbox).
     pub fn worker<W>(
         name: &'static str,
         policy: Policy,

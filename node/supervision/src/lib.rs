@@ -23,6 +23,6 @@ pub use child_spec::ChildSpec;
 pub use children::{Children, GaveUp};
 pub use metrics::ActorMetrics;
 pub use policy::Policy;
-pub use rewire::rewire;
+pub use rewire::{Inbox, inbox, rewire};
 pub use supervisor::{Arguments, Msg, Supervisor};
 pub use task::OwnedTask;

@@ -2,6 +2,7 @@
 
 use convoy_system::intake::{Admitted, Intake};
 use ractor::{ActorRef, Message};
+use tokio::sync::mpsc;
 
 /// Sends the later messages of `intake` to `successor`. A parent calls this after every start.
 pub fn rewire<T, M>(intake: &Intake<T>, successor: ActorRef<M>)
@@ -10,6 +11,16 @@ where
     M: Message + From<Admitted<T>>,
 {
     intake.deliver_by(move |admitted| successor.cast(admitted.into()).is_ok());
+}
+
+/// A worker's end of an intake.
+pub type Inbox<T> = mpsc::UnboundedReceiver<Admitted<T>>;
+
+/// Sends the later messages of `intake` to a worker, which calls this at every start. The intake bounds the channel.
+pub fn inbox<T: Send + 'static>(intake: &Intake<T>) -> Inbox<T> {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    intake.deliver_by(move |admitted| sender.send(admitted).is_ok());
+    receiver
 }
 
 #[cfg(test)]
@@ -73,6 +84,20 @@ mod tests {
         }
         actor.drain_and_wait(None).await.unwrap();
         assert_eq!(reports.try_iter().collect::<Vec<_>>(), [0, 1, 2, 3, 10]);
+    }
+
+    #[tokio::test]
+    async fn an_inbox_is_bounded_by_its_intake_and_ends_with_its_worker() {
+        let intake = Intake::new(1);
+        let mut first = inbox(&intake);
+        assert_eq!([1, 2].map(|n| intake.offer(n)), [Ok(()), Err(IntakeRefused::Full(2))]);
+        assert_eq!(first.recv().await.unwrap().body, 1);
+        assert_eq!(intake.offer(3), Ok(()));
+        drop(first);
+        assert_eq!(intake.offer(4), Err(IntakeRefused::Stopped));
+        let mut second = inbox(&intake);
+        assert_eq!(intake.offer(5), Ok(()));
+        assert_eq!(second.recv().await.unwrap().body, 5);
     }
 
     #[tokio::test]
