@@ -17,7 +17,7 @@ use convoy_proto::{
     base::{HeaderMap, HeaderValue},
     ext_proc::{HttpBody, HttpHeaders, ProcessingRequest, processing_request::Request},
 };
-use convoy_replication::{cluster::ReplicatedLog, sightings::Arguments};
+use convoy_replication::{cluster::ReplicatedLog, sightings::SightingRoads};
 use convoy_serving::{
     bounds,
     extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
@@ -93,14 +93,15 @@ fn context(config: &ConfigSource, endpoints: u16, recent_picks: RecentPicks) -> 
         sightings_bytes_max: 1 << 20,
     };
     let picks = PickMetrics::register(&mut registry);
-    let told = (&mut registry, picks.clone());
     let params = params.expect("the default is legal");
-    let applier = Arguments::new(
+    let applier = SightingRoads::new(
         params,
-        (settings, bounds),
+        settings,
+        bounds,
         published.clone(),
         ReplicatedLog::default(),
-        told,
+        &mut registry,
+        picks.clone(),
     );
     let service = Service {
         view: published,

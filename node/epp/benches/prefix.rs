@@ -15,7 +15,7 @@ use convoy_picking::{
     settings::PrefixSettings,
 };
 use convoy_prefix_index::{HashParams, HashVersion};
-use convoy_replication::{cluster::ReplicatedLog, sightings::Arguments};
+use convoy_replication::{cluster::ReplicatedLog, sightings::SightingRoads};
 use convoy_serving::{
     metrics::PickMetrics,
     prefix::{Prefixes, PromptQuery, PromptScratch, SightingLimits},
@@ -59,7 +59,7 @@ fn params() -> HashParams {
     HashParams::new([1; 16], block_bytes, HashVersion::V1).expect("the default is legal")
 }
 
-fn applier(view: &View) -> Arguments {
+fn applier(view: &View) -> SightingRoads {
     let published = PublishedView::new();
     published.store(view.clone(), true);
     let bounds = SightingLimits {
@@ -69,9 +69,16 @@ fn applier(view: &View) -> Arguments {
     };
     let mut registry = Registry::default();
     let picks = PickMetrics::register(&mut registry);
-    let told = (&mut registry, picks);
-    let settings = (PrefixSettings::default(), bounds);
-    Arguments::new(params(), settings, published, ReplicatedLog::default(), told)
+    let settings = PrefixSettings::default();
+    SightingRoads::new(
+        params(),
+        settings,
+        bounds,
+        published,
+        ReplicatedLog::default(),
+        &mut registry,
+        picks,
+    )
 }
 
 /// A prompt read from a body, in chunks as Envoy sends them.
@@ -147,7 +154,7 @@ fn sighted(criterion: &mut Criterion) {
         let prefixes = arguments.prefixes();
         let children = arguments.children(Policy::ESSENTIAL);
         let metrics = convoy_supervision::ActorMetrics::default();
-        let started = convoy_supervision::Arguments { children, metrics };
+        let started = convoy_supervision::SupervisorArguments { children, metrics };
         runtime.block_on(Actor::spawn(None, Supervisor, started)).expect("actors start");
         let prompt = Prompt::new("", bytes, "");
         let (mut scratch, now) = (PromptScratch::default(), clock::now());

@@ -24,5 +24,5 @@ pub use children::{Children, GaveUp};
 pub use metrics::ActorMetrics;
 pub use policy::Policy;
 pub use rewire::{Inbox, inbox, rewire};
-pub use supervisor::{Arguments, Msg, Supervisor};
+pub use supervisor::{Supervisor, SupervisorArguments, SupervisorMessage};
 pub use task::OwnedTask;

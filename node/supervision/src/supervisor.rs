@@ -18,8 +18,8 @@ pub struct Supervisor;
 
 /// The messages of the supervisor.
 #[derive(Debug)]
-pub enum Msg {
-    /// The child at this position is to be started again.
+pub enum SupervisorMessage {
+    /// The child at this position is due to start again.
     RestartDue(usize),
     /// Drain every child, the last started first, each for at most `timeout`; then stop.
     Stop { timeout: Duration },
@@ -29,28 +29,23 @@ pub enum Msg {
 
 /// What a supervisor starts with.
 #[derive(Debug)]
-pub struct Arguments {
+pub struct SupervisorArguments {
     pub children: Vec<ChildSpec>,
     pub metrics: ActorMetrics,
 }
 
-/// The children, by their position in the order of starts.
-#[derive(Debug)]
-pub struct State {
-    children: Children<usize, Msg>,
-}
-
 impl Actor for Supervisor {
-    type Msg = Msg;
-    type State = State;
-    type Arguments = Arguments;
+    type Msg = SupervisorMessage;
+    /// The children, by their position in the order of starts.
+    type State = Children<usize, SupervisorMessage>;
+    type Arguments = SupervisorArguments;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<Msg>,
-        Arguments { children: specs, metrics }: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
-        let mut children = Children::new(myself, Msg::RestartDue, metrics.clone());
+        myself: ActorRef<SupervisorMessage>,
+        SupervisorArguments { children: specs, metrics }: SupervisorArguments,
+    ) -> Result<Self::State, ActorProcessingErr> {
+        let mut children = Children::new(myself, SupervisorMessage::RestartDue, metrics.clone());
         for (position, spec) in specs.into_iter().enumerate() {
             let name = spec.name;
             if let Err(error) = children.start(position, spec).await {
@@ -59,22 +54,22 @@ impl Actor for Supervisor {
             }
             metrics.started(name);
         }
-        Ok(State { children })
+        Ok(children)
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Msg>,
-        msg: Msg,
-        State { children }: &mut State,
+        myself: ActorRef<SupervisorMessage>,
+        msg: SupervisorMessage,
+        children: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         match msg {
-            Msg::RestartDue(position) => children.restart(position).await?,
-            Msg::Stop { timeout } => {
+            SupervisorMessage::RestartDue(position) => children.restart(position).await?,
+            SupervisorMessage::Stop { timeout } => {
                 children.drain(timeout).await;
                 myself.stop(None);
             }
-            Msg::Running(reply) => {
+            SupervisorMessage::Running(reply) => {
                 let running = children.running().map(|(name, child)| (name, child.clone()));
                 // The caller may have gone.
                 let _ = reply.send(running.collect());
@@ -85,11 +80,11 @@ impl Actor for Supervisor {
 
     async fn handle_supervisor_evt(
         &self,
-        _myself: ActorRef<Msg>,
+        _myself: ActorRef<SupervisorMessage>,
         event: SupervisionEvent,
-        state: &mut State,
+        children: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        state.children.on_event(event).map_err(|gave_up| {
+        children.on_event(event).map_err(|gave_up| {
             tracing::error!(error = %gave_up, "supervisor ending");
             gave_up.into()
         })

@@ -17,7 +17,7 @@ use convoy_proto::{
     base::{HeaderMap, HeaderValue},
     ext_proc::{HttpBody, HttpHeaders, ProcessingRequest, processing_request::Request},
 };
-use convoy_replication::{cluster, sightings::Arguments};
+use convoy_replication::{cluster, sightings::SightingRoads};
 use convoy_serving::{
     bounds,
     extproc::{
@@ -91,13 +91,14 @@ fn world() -> (World, Vec<convoy_supervision::ChildSpec>) {
     };
     let params = HashParams::new([1; 16], settings.block_bytes(), HashVersion::V1).unwrap();
     let picks = PickMetrics::register(&mut registry);
-    let metrics = (&mut registry, picks.clone());
-    let sighted = Arguments::new(
+    let sighted = SightingRoads::new(
         params,
-        (settings, bounds),
+        settings,
+        bounds,
         view.clone(),
         cluster::ReplicatedLog::default(),
-        metrics,
+        &mut registry,
+        picks.clone(),
     );
     let most = bounds::ConnectionLimits {
         body_bytes_max: 20_000,
@@ -268,7 +269,7 @@ async fn no_log_line_metric_or_reason_has_a_word_of_a_prompt() {
     let _logging = tracing::subscriber::set_default(subscriber);
     let (World { view: published, registry, mut context }, sighted) = world();
     let metrics = convoy_supervision::ActorMetrics::default();
-    let arguments = convoy_supervision::Arguments { children: sighted, metrics };
+    let arguments = convoy_supervision::SupervisorArguments { children: sighted, metrics };
     Actor::spawn(None, Supervisor, arguments).await.unwrap();
 
     // An empty pool refuses; an endpoint is sent more than the index can hold; others join and

@@ -524,7 +524,7 @@ fn cluster_settings(
     environment: &Environment,
     admin_is_secured: bool,
     notices: &mut Vec<String>,
-) -> Result<cluster::Settings, CommandLineError> {
+) -> Result<cluster::ClusterSettings, CommandLineError> {
     let reach = match flags.peers.as_str() {
         "" => {
             let files = CREDENTIAL_FLAGS.into_iter().filter(|_| !admin_is_secured);
@@ -546,7 +546,7 @@ fn cluster_settings(
         return Err(refused("data-dir", "", "a directory, or leave the flag out"));
     }
     let alone = reach.is_none();
-    Ok(cluster::Settings {
+    Ok(cluster::ClusterSettings {
         name,
         pod: environment.name.clone(),
         kubeconfig: None,

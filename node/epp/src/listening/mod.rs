@@ -96,7 +96,9 @@ mod tests {
     use super::*;
 
     /// A port that echoes every byte, under a supervisor.
-    async fn echo(connections_max: usize) -> (SocketAddr, ActorRef<convoy_supervision::Msg>) {
+    async fn echo(
+        connections_max: usize,
+    ) -> (SocketAddr, ActorRef<convoy_supervision::SupervisorMessage>) {
         let listener = Arc::new(bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap());
         let address = listener.local_addr().unwrap();
         let serve: ServeConnection = Arc::new(|mut socket| {
@@ -108,7 +110,7 @@ mod tests {
             })
         });
         let port = Port { name: "echo", listener, connections_max, serve };
-        let arguments = convoy_supervision::Arguments {
+        let arguments = convoy_supervision::SupervisorArguments {
             children: vec![child(port)],
             metrics: convoy_supervision::ActorMetrics::default(),
         };
@@ -150,9 +152,10 @@ mod tests {
     async fn a_port_is_served_again_after_its_actor_died() {
         let (address, root) = echo(2).await;
         let within = std::time::Duration::from_secs(5);
-        let running = convoy_supervision::call(&root, convoy_supervision::Msg::Running, within)
-            .await
-            .unwrap();
+        let running =
+            convoy_supervision::call(&root, convoy_supervision::SupervisorMessage::Running, within)
+                .await
+                .unwrap();
         running[0].1.kill();
         assert!(answers(&mut TcpStream::connect(address).await.unwrap()).await);
     }

@@ -185,8 +185,8 @@ fn share(
         picks.register_prefixes(registry, index.plugin_type, &index.plugin_name);
     }
     let prefix = index.map(|index| index.settings).unwrap_or_default();
-    let founded = (settings.pool.full_name(), prefix.block_bytes());
-    let parts = ClusterParts::prepare(settings.cluster.clone(), founded, host, registry)?;
+    let (pool, block_bytes) = (settings.pool.full_name(), prefix.block_bytes());
+    let parts = ClusterParts::prepare(settings.cluster.clone(), pool, block_bytes, host, registry)?;
     let log = parts.log().clone();
     let bounds = prefix::SightingLimits {
         memberships_max: OVERLAY_BYTES_MAX / HOLDING_BYTES,
@@ -194,12 +194,18 @@ fn share(
         sightings_bytes_max: SIGHTINGS_BYTES_MAX,
     };
     let hash = parts.founding().hash.clone();
-    let metrics = (registry, picks);
-    let sighted =
-        sightings::Arguments::new(hash, (prefix, bounds), view.clone(), log.clone(), metrics);
+    let sighted = sightings::SightingRoads::new(
+        hash,
+        prefix,
+        bounds,
+        view.clone(),
+        log.clone(),
+        registry,
+        picks,
+    );
     let gossip = log.links().map_or_else(GossipHandle::default, GossipHandle::over);
-    let pool = (view.clone(), gossip.clone(), prefix);
-    let mut children = parts.children(sighted.subscribers(), pool, supervision);
+    let mut children =
+        parts.children(sighted.subscribers(), view.clone(), gossip.clone(), prefix, supervision);
     let prefixes = index.map(|_| sighted.prefixes());
     children.extend(sighted.children(Policy::ESSENTIAL));
     Ok(SharedState { log, gossip, prefixes, children })

@@ -43,7 +43,7 @@ pub struct Settings {
     pub traces: Option<TraceSettings>,
     /// Fairness ids that metrics name.
     pub tenants_in_metrics_max: usize,
-    pub cluster: cluster::Settings,
+    pub cluster: cluster::ClusterSettings,
     /// Sends Envoy every endpoint's score.
     pub emit_endpoint_scores: bool,
     /// Picks only from the subset to which a gateway restricts a request.

@@ -189,7 +189,7 @@ fn sources(
 }
 
 /// The replicas beside one that has no peers, though it may run in Kubernetes.
-fn siblings(cluster: &cluster::Settings) -> Option<SiblingReplicas> {
+fn siblings(cluster: &cluster::ClusterSettings) -> Option<SiblingReplicas> {
     let pod = cluster.pod.clone().filter(|_| cluster.reach.is_none());
     pod.map(|pod| SiblingReplicas::new(pod, cluster.kubeconfig.clone()))
 }

@@ -10,10 +10,7 @@ use convoy_picking::{
     config::MetricsReading,
     endpoints::{EndpointSource, ScrapeDuty, ScrapePace, ScrapedLoad, SourceUnusable},
 };
-use convoy_replication::gossip::{
-    self,
-    gossiper::{self, Gossiper},
-};
+use convoy_replication::gossip::{self, GossiperParts};
 use convoy_serving::published::{PublishedPolicies, PublishedView};
 use convoy_supervision::{ActorMetrics, CallError, ChildSpec, Policy, Supervisor, call, rewire};
 use convoy_system::{clock, intake::Intake};
@@ -93,7 +90,7 @@ impl TreeError {
 /// The running actors.
 #[derive(Debug)]
 pub struct ActorTree {
-    root: ActorRef<convoy_supervision::Msg>,
+    root: ActorRef<convoy_supervision::SupervisorMessage>,
     ended: JoinHandle<()>,
     view: PublishedView,
     /// True once the pool was read for the first time.
@@ -139,18 +136,15 @@ pub async fn start(
     let interval = interval.unwrap_or(refresh_interval);
     let attempts = settings.gossip.attempts();
     let pace = ScrapePace::new(interval, load_age_max);
-    let gossiping = gossiper::Arguments {
+    let gossiping = GossiperParts {
         pace: pace.clone(),
         handle: settings.gossip,
         view: view.clone(),
         book: gossiped,
         duty: watch::Sender::new(Arc::new(ScrapeDuty::All)),
-        metrics: gossip::GossipMetrics::default(),
     };
-    gossiping.metrics.register(registry);
     let duty = gossiping.duty.clone();
-    let handle = gossiping.handle.clone();
-    children.push(essential("gossiper", Gossiper, gossiping, move |it| handle.rewire(&it)));
+    children.push(gossiping.child(registry));
     if let Some(MetricsReading { source, extractor }) = reading {
         let scraping = scrapers::ScrapersArguments {
             source: PageSource::try_new(&source, limits)?,
@@ -171,7 +165,7 @@ pub async fn start(
     }
     children.push(discovery);
     children.extend(others);
-    let arguments = convoy_supervision::Arguments { children, metrics };
+    let arguments = convoy_supervision::SupervisorArguments { children, metrics };
     let (root, ended) = Actor::spawn(None, Supervisor, arguments).await?;
     Ok(ActorTree { root, ended, view, synced })
 }
@@ -225,7 +219,7 @@ impl ActorTree {
 
     /// The children that are running, by name.
     pub async fn running(&self) -> Result<Vec<(&'static str, ActorCell)>, CallError> {
-        call(&self.root, convoy_supervision::Msg::Running, SUPERVISOR_TIMEOUT).await
+        call(&self.root, convoy_supervision::SupervisorMessage::Running, SUPERVISOR_TIMEOUT).await
     }
 
     /// Whether the supervisor has ended. A replica ends with it.
@@ -240,7 +234,7 @@ impl ActorTree {
 
     /// Drains the actors in the reverse order of their start, each for at most `timeout`.
     pub async fn shutdown(mut self, timeout: Duration) {
-        if self.root.cast(convoy_supervision::Msg::Stop { timeout }).is_ok() {
+        if self.root.cast(convoy_supervision::SupervisorMessage::Stop { timeout }).is_ok() {
             self.ended().await;
         }
     }

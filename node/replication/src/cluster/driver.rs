@@ -1,4 +1,4 @@
-//! The log's driver: runs this replica's part in the log.
+//! The log's driver: runs this replica's part in the log, which it keeps in the data directory, else in a temporary one.
 //!
 //! Owns: the future of [`convoy_raft`] that decides about log, vote and membership.
 //! Receives: the end of that future.
@@ -6,43 +6,72 @@
 //! Restarts: from the data directory, with growing delays. Picks continue with the last published state. A full or
 //! failing disk restarts nothing: the driver tries again at a calm pace, see [`DiskTrouble`].
 
-use std::{future::pending, path::Path, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    path::Path,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use arc_swap::ArcSwapOption;
 use convoy_raft::{
-    cluster::{Cluster, DriverError, PreparedDriver},
-    machine::Threads,
+    cluster::{
+        self, Cluster, ClusterTiming, Config, DriverError, Founding, LogStorage, Merger,
+        PreparedDriver,
+    },
+    forming::FormingTimeouts,
+    machine::{ApplyNotice, Threads},
+    membership::MembershipTimeouts,
+    peers::{Address, Resolve},
+    store::{OpenRemedy, StoreLocation},
+    transport::Transport,
 };
 use convoy_supervision::OwnedTask;
-use convoy_system::chain;
+use convoy_system::{chain, clock};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{
     sync::watch,
     time::{interval, sleep},
 };
 
-use super::{
-    LogLocation,
-    disk_trouble::DiskTrouble,
-    opening::{Arguments, LeftAlone, StartedLog},
-};
+use super::{ClusterSettings, LogLocation, ReplicatedLog};
 
 /// For the log to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Between two looks whether the data directory is still there.
+/// Between two checks that the data directory is still there.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Between two attempts to find a directory for the log, while there is none.
+const DIRECTORY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Without peers there is no other leader to wait for. A log that had other voters is formed again once this replica had
+/// time to be elected.
+const ALONE: FormingTimeouts = FormingTimeouts {
+    absent: Duration::ZERO,
+    settle: Duration::from_secs(1),
+    unled: Duration::from_secs(1),
+    answers: Duration::from_secs(3),
+    promise: Duration::from_secs(10),
+    retry: Duration::from_secs(2),
+};
+
+/// Receives the outcomes of entries, on the applier's thread. It must not block.
+pub type ApplySubscriber = Arc<dyn Fn(ApplyNotice<'_>) + Send + Sync>;
 
 /// The actor.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogDriver;
 
+/// The future has ended.
 #[derive(Debug)]
-pub(super) enum Msg {
-    Ended,
-}
+pub(super) struct LogEnded;
 
-pub(super) struct State {
+pub(super) struct LogDriverState {
     /// Empty while no log is open.
     cluster: Arc<ArcSwapOption<Cluster>>,
     ended: watch::Receiver<bool>,
@@ -50,44 +79,42 @@ pub(super) struct State {
 }
 
 impl Actor for LogDriver {
-    type Msg = Msg;
-    type State = State;
-    type Arguments = Arguments;
+    type Msg = LogEnded;
+    type State = LogDriverState;
+    type Arguments = Arc<LogOpening>;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<Msg>,
-        arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
+        myself: ActorRef<LogEnded>,
+        opening: Arc<LogOpening>,
+    ) -> Result<LogDriverState, ActorProcessingErr> {
         let cluster = Arc::<ArcSwapOption<Cluster>>::default();
         let (ends, ended) = watch::channel(false);
         let current = Arc::clone(&cluster);
         let work = async move {
-            if let Err(fault) = arguments.keep_log(&current).await {
+            if let Err(fault) = opening.keep_log(&current).await {
                 let remedy = fault.advice();
                 tracing::error!(error = chain(&fault), remedy, "this replica has left the log");
             }
             ends.send_replace(true);
         };
-        let work = OwnedTask::start(&myself, work, || Msg::Ended);
-        Ok(State { cluster, ended, _work: work })
+        let work = OwnedTask::start(&myself, work, || LogEnded);
+        Ok(LogDriverState { cluster, ended, _work: work })
     }
 
     async fn handle(
         &self,
-        _myself: ActorRef<Msg>,
-        msg: Msg,
-        _state: &mut State,
+        _myself: ActorRef<LogEnded>,
+        LogEnded: LogEnded,
+        _state: &mut LogDriverState,
     ) -> Result<(), ActorProcessingErr> {
-        match msg {
-            Msg::Ended => Err("the log's driver ended".into()),
-        }
+        Err("the log's driver ended".into())
     }
 
     async fn post_stop(
         &self,
-        _myself: ActorRef<Msg>,
-        state: &mut State,
+        _myself: ActorRef<LogEnded>,
+        state: &mut LogDriverState,
     ) -> Result<(), ActorProcessingErr> {
         let Some(cluster) = state.cluster.load_full() else { return Ok(()) };
         let closed = async {
@@ -102,18 +129,75 @@ impl Actor for LogDriver {
     }
 }
 
-impl Arguments {
-    /// Takes part in the log until it is stopped, or fails for another reason than its disk. Then the next attempt may
-    /// succeed at once, and the parent of this actor makes it.
-    async fn keep_log(mut self, current: &ArcSwapOption<Cluster>) -> Result<(), DriverError> {
-        let mut trouble = DiskTrouble::default();
+/// Why the data directory is not used.
+#[derive(Clone, Debug)]
+struct LeftAlone {
+    why: String,
+    advice: Option<&'static str>,
+}
+
+impl LeftAlone {
+    fn after(fault: &DriverError) -> Self {
+        Self { why: chain(fault), advice: fault.advice() }
+    }
+}
+
+/// What a log is opened with, wherever it is kept. It outlasts restarts of the driver.
+pub(super) struct LogOpening {
+    pub(super) log: ReplicatedLog,
+    pub(super) settings: ClusterSettings,
+    pub(super) pool: String,
+    pub(super) advertised: Address,
+    pub(super) founding: Founding,
+    pub(super) threads: Threads,
+    pub(super) storage: LogStorage,
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) resolve: Arc<dyn Resolve>,
+    pub(super) subscriber: ApplySubscriber,
+    pub(super) merger: Merger,
+    pub(super) in_use: InUse,
+}
+
+/// How often in a row the data directory was found in use by another process, which may be ending.
+#[derive(Debug, Default)]
+pub(super) struct InUse(AtomicU32);
+
+impl InUse {
+    /// After this many times the other process is not about to end.
+    const ENDING_ATTEMPTS_MAX: u32 = 5;
+
+    /// Counts another time. True if the other process is there to stay.
+    fn is_permanent(&self) -> bool {
+        Self::ENDING_ATTEMPTS_MAX <= self.0.fetch_add(1, Ordering::Relaxed).saturating_add(1)
+    }
+
+    fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+}
+
+/// A log that was opened, and is not driven yet.
+struct StartedLog {
+    cluster: Cluster,
+    driver: PreparedDriver,
+    location: LogLocation,
+}
+
+impl LogOpening {
+    /// Takes part in the log until it is stopped. After a failure of the disk it tries again by itself; after any other it
+    /// returns, and the supervisor restarts it, which may help at once.
+    async fn keep_log(
+        self: Arc<Self>,
+        current: &ArcSwapOption<Cluster>,
+    ) -> Result<(), DriverError> {
+        let (mut trouble, mut left_alone) = (DiskTrouble::default(), None);
         loop {
-            let ended = self.clone().take_part(current, &mut trouble).await;
+            let ended = self.take_part(left_alone.as_ref(), current, &mut trouble).await;
             current.store(None);
             let fault = match ended {
                 Err(fault @ DriverError::Newer { .. }) => {
-                    let left_alone = LeftAlone { why: chain(&fault), advice: fault.advice() };
-                    self.left_alone = Some(left_alone);
+                    // A newer version wrote the data directory, and needs it as it is.
+                    left_alone = Some(LeftAlone::after(&fault));
                     continue;
                 }
                 Err(fault) if fault.is_of_disk() => fault,
@@ -136,13 +220,13 @@ impl Arguments {
 
     /// Takes part until an error, or until it is stopped. Blocking work is done on another thread.
     async fn take_part(
-        self,
+        self: &Arc<Self>,
+        left_alone: Option<&LeftAlone>,
         current: &ArcSwapOption<Cluster>,
         trouble: &mut DiskTrouble,
     ) -> Result<(), DriverError> {
-        let log = self.log.clone();
-        let threads = self.threads;
-        let StartedLog { cluster, driver, location } = self.open().await?;
+        let log = &self.log;
+        let StartedLog { cluster, driver, location } = self.open(left_alone).await?;
         let PreparedDriver { directory, record, mut run } = driver;
         if !trouble.lasts() {
             log.set_location(location.clone());
@@ -154,7 +238,7 @@ impl Arguments {
             pending::<()>().await;
         });
         let mut steady = pin!(sleep(DiskTrouble::OVER_AFTER));
-        let mut deleted = pin!(deleted(&record, threads));
+        let mut deleted = pin!(deleted(&record, self.threads));
         let mut is_deleted = false;
         loop {
             tokio::select! {
@@ -185,6 +269,104 @@ impl Arguments {
             }
         }
     }
+
+    /// Opens the log. If no directory can hold it, says so once and waits until one can.
+    async fn open(
+        self: &Arc<Self>,
+        left_alone: Option<&LeftAlone>,
+    ) -> Result<StartedLog, DriverError> {
+        let mut said = false;
+        loop {
+            let (opening, left_alone) = (Arc::clone(self), left_alone.cloned());
+            let opened = self.threads.run(move || opening.begin(left_alone)).await;
+            let fault = match opened.map_err(DriverError::Lost)? {
+                Err(fault) if fault.remedy() == OpenRemedy::Temporary => fault,
+                outcome => return outcome,
+            };
+            if !said {
+                let why = chain(&fault);
+                let remedy = "mount a volume at --data-dir, or an emptyDir at /tmp";
+                tracing::error!(why, remedy, "no directory can hold the log; serving without it");
+                self.log.set_location(LogLocation::Unavailable { why });
+                said = true;
+            }
+            sleep(DIRECTORY_INTERVAL).await;
+        }
+    }
+
+    fn begin(&self, left_alone: Option<LeftAlone>) -> Result<StartedLog, DriverError> {
+        if let Some(left_alone) = left_alone {
+            return self.begin_elsewhere(left_alone);
+        }
+        let directory = self.settings.data_directory.clone();
+        let fault = match self.open_at(StoreLocation::Directory(directory)) {
+            Err(fault) => fault,
+            Ok(started) => {
+                self.in_use.reset();
+                return Ok(started);
+            }
+        };
+        let is_taken = fault.is_in_use() && self.in_use.is_permanent();
+        if !is_taken && fault.remedy() != OpenRemedy::Temporary {
+            return Err(fault);
+        }
+        match self.begin_elsewhere(LeftAlone::after(&fault)) {
+            // The operator can do more about the directory that was named.
+            Err(_) if fault.remedy() == OpenRemedy::Temporary => Err(fault),
+            started => started,
+        }
+    }
+
+    /// Opens a log in a temporary directory.
+    fn begin_elsewhere(&self, left_alone: LeftAlone) -> Result<StartedLog, DriverError> {
+        let LeftAlone { why, advice } = left_alone;
+        let parents = self.settings.temporary_parents.clone();
+        let started = self.open_at(StoreLocation::Temporary(parents))?;
+        tracing::warn!(error = why, remedy = advice, "the log is stored in a temporary directory");
+        let directory = started.driver.directory.clone();
+        Ok(StartedLog { location: LogLocation::Temporary { directory, why }, ..started })
+    }
+
+    /// Opens the log that is kept at `place`.
+    fn open_at(&self, place: StoreLocation) -> Result<StartedLog, DriverError> {
+        let (cluster, driver) = cluster::start(self.config(place))?;
+        Ok(StartedLog { cluster, driver, location: LogLocation::Configured })
+    }
+
+    fn config(&self, place: StoreLocation) -> Config {
+        let ClusterSettings { name, reach, waits, .. } = &self.settings;
+        let subscriber = Arc::clone(&self.subscriber);
+        Config {
+            name: name.clone(),
+            pool: self.pool.clone(),
+            declared: reach.as_ref().map_or(1, |reach| reach.declared),
+            adds_own: reach.as_ref().is_some_and(|reach| reach.adds_own),
+            advertised: self.advertised.clone(),
+            peers: reach.as_ref().map(|reach| reach.peers.clone()),
+            place,
+            timing: ClusterTiming::default(),
+            forming: match reach {
+                Some(_) => FormingTimeouts { unled: waits.reform, ..FormingTimeouts::default() },
+                None => ALONE,
+            },
+            membership: MembershipTimeouts {
+                long_gone: waits.remove,
+                ..MembershipTimeouts::default()
+            },
+            founding: self.founding.clone(),
+            threads: self.threads,
+            storage: self.storage.clone(),
+            transport: Arc::clone(&self.transport),
+            resolve: Arc::clone(&self.resolve),
+            listener: Box::new(move || {
+                let subscriber = Arc::clone(&subscriber);
+                Box::new(move |notice| subscriber(notice))
+            }),
+            merger: self.merger.clone(),
+            clock: clock::now,
+            random: fastrand::Rng::new(),
+        }
+    }
 }
 
 /// Waits until the file `record` is gone, which every data directory has.
@@ -197,5 +379,113 @@ async fn deleted(record: &Path, threads: Threads) {
         if let Ok(Ok(false)) = threads.run(move || record.try_exists()).await {
             return;
         }
+    }
+}
+
+/// A disk that does not take the log, or did not a moment ago.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct DiskTrouble {
+    /// Failures in a row, each while the log was being opened or soon after.
+    failures: u32,
+}
+
+/// Before the first attempt: opening the log again mends most of what is wrong with it.
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+
+/// Before all later attempts. Somebody has to make room.
+const WAIT: Duration = Duration::from_secs(30);
+
+impl DiskTrouble {
+    /// The trouble is over once the log has worked for this long. On a full disk it often opens, and fails at a later write.
+    const OVER_AFTER: Duration = Duration::from_secs(20);
+
+    /// Whether the log cannot be kept, as far as is known.
+    fn lasts(self) -> bool {
+        0 < self.failures
+    }
+
+    /// Records a failure, and returns the wait before the next attempt.
+    fn on_failure(&mut self) -> Duration {
+        self.failures = self.failures.saturating_add(1);
+        if self.failures == 1 { FIRST_WAIT } else { WAIT }
+    }
+
+    fn over(&mut self) {
+        self.failures = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_prefix_index::{HashParams, HashVersion};
+    use convoy_raft::{cluster::NoNames, identity::ReplicaName};
+
+    use super::*;
+    use crate::cluster::{
+        Waits,
+        parts::{NoPeers, nowhere},
+        secret,
+    };
+
+    /// A replica that can write nowhere.
+    fn without_directory() -> LogOpening {
+        let waits = Waits::default();
+        let settings = ClusterSettings {
+            name: ReplicaName::new("epp").unwrap(),
+            pod: None,
+            kubeconfig: None,
+            reach: None,
+            data_directory: "/dev/null/data".into(),
+            temporary_parents: vec!["/dev/null".into()],
+            secret_file: None,
+            index_bytes_max: 1 << 20,
+            waits,
+        };
+        let hash = HashParams::new(secret::draw().unwrap(), 256, HashVersion::V1).unwrap();
+        LogOpening {
+            log: ReplicatedLog::new(None, None, waits.batch),
+            settings,
+            pool: "default/pool".to_owned(),
+            advertised: nowhere(),
+            founding: Founding { hash, memberships_max: 1 << 16 },
+            threads: Threads::Own,
+            storage: LogStorage::on_disk(clock::now),
+            transport: Arc::new(NoPeers),
+            resolve: Arc::new(NoNames),
+            subscriber: Arc::new(|_| {}),
+            merger: Merger::new(clock::now),
+            in_use: InUse::default(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_any_directory_the_driver_waits_instead_of_failing() {
+        let opening = Arc::new(without_directory());
+        let opened = tokio::time::timeout(Duration::from_hours(1), opening.open(None)).await;
+        assert!(opened.is_err(), "it has neither failed nor found one");
+        let said = opening.log.location().problem().unwrap();
+        assert!(
+            said.starts_with("the log cannot be kept: cannot use the data directory"),
+            "{said}"
+        );
+    }
+
+    #[test]
+    fn a_directory_is_given_up_when_another_process_has_it_at_every_attempt() {
+        let in_use = InUse::default();
+        let tries = |count: u32| (0..count).map(|_| in_use.is_permanent()).collect::<Vec<_>>();
+        assert_eq!(tries(4), [false; 4]);
+        in_use.reset();
+        assert_eq!(tries(5), [false, false, false, false, true]);
+    }
+
+    #[test]
+    fn a_disk_that_stays_full_is_tried_twice_a_minute() {
+        let mut trouble = DiskTrouble::default();
+        assert!(!trouble.lasts());
+        assert_eq!([(); 3].map(|()| trouble.on_failure()), [FIRST_WAIT, WAIT, WAIT]);
+        assert!(trouble.lasts());
+        trouble.over();
+        assert_eq!((trouble.lasts(), trouble.on_failure()), (false, FIRST_WAIT));
     }
 }

@@ -1,21 +1,27 @@
 //! What a replica's part in its cluster needs of the machine below it. A simulation has machines of its own.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, sync::Arc};
 
-use convoy_credentials::Credentials;
+use convoy_credentials::{Credentials, CredentialsError};
 use convoy_raft::{
     cluster::LogStorage,
     machine::Threads,
     peers::{Address, Resolve},
 };
 use convoy_serving::accept::bind;
-use convoy_supervision::ChildSpec;
+use convoy_supervision::{ActorMetrics, ChildSpec};
 use convoy_system::clock;
+use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
-use tokio::net::TcpListener;
+use tokio::net::lookup_host;
 
-use super::{ClusterError, PeersResolver, PeersSecurity, Reach, Settings, SiblingReplicas};
-use crate::links::{self, Dns, LinkIdentity, Receivers, ReplicaLinks, ReplicaNetwork, Security};
+use super::{
+    ClusterSettings, PeersResolver, PeersSecurity, Reach, SiblingReplicas, secret::SecretError,
+};
+use crate::links::{
+    LinkIdentity, LinkMetrics, LinkTiming, Receivers, ReplicaLinks, ReplicaNetwork, Security,
+    unix_time,
+};
 
 /// A machine, as the cluster uses it.
 pub struct ReplicaHost {
@@ -37,13 +43,12 @@ pub struct HostNetwork {
 }
 
 /// Begins to receive.
-pub type Receive =
-    Box<dyn FnOnce(Receivers, convoy_supervision::ActorMetrics) -> Vec<ChildSpec> + Send>;
+pub type Receive = Box<dyn FnOnce(Receivers, ActorMetrics) -> Vec<ChildSpec> + Send>;
 
 impl ReplicaHost {
     /// This machine. Binds the port for other replicas, if there are any. `pool` is the pool's name with its namespace.
     pub fn of_process(
-        settings: &Settings,
+        settings: &ClusterSettings,
         pool: &str,
         registry: &mut Registry,
     ) -> Result<Self, ClusterError> {
@@ -56,7 +61,7 @@ impl ReplicaHost {
 
 impl HostNetwork {
     fn of_process(
-        settings: &Settings,
+        settings: &ClusterSettings,
         reach: &Reach,
         pool: &str,
         registry: &mut Registry,
@@ -68,10 +73,12 @@ impl HostNetwork {
             0 => reach.advertised.at_port(port),
             _ => reach.advertised.clone(),
         };
-        let links = links(settings, reach, (pool, &advertised), registry)?;
+        let links = links(settings, reach, pool, &advertised, registry)?;
         Ok(Self {
             links: Arc::new(links.clone()),
-            receive: receive(links, listener),
+            receive: Box::new(move |receivers, metrics| {
+                links.children(listener, receivers, metrics)
+            }),
             advertised,
             resolve: match reach.resolver {
                 PeersResolver::Kubernetes => {
@@ -84,14 +91,11 @@ impl HostNetwork {
     }
 }
 
-fn receive(links: ReplicaLinks, listener: TcpListener) -> Receive {
-    Box::new(move |receivers, metrics| links.children(listener, receivers, metrics))
-}
-
 fn links(
-    settings: &Settings,
+    settings: &ClusterSettings,
     reach: &Reach,
-    (pool, advertised): (&str, &Address),
+    pool: &str,
+    advertised: &Address,
     registry: &mut Registry,
 ) -> Result<ReplicaLinks, ClusterError> {
     let name = settings.name.clone();
@@ -100,20 +104,66 @@ fn links(
             tracing::warn!("--cluster-insecure: every connection to the cluster's port is trusted");
             Security::Insecure
         }
-        PeersSecurity::Mutual(files) => Security::Mutual(Arc::new(Credentials::load(
-            files.clone(),
-            name.as_str(),
-            links::unix_time(),
-        )?)),
+        PeersSecurity::Mutual(files) => {
+            let credentials = Credentials::load(files.clone(), name.as_str(), unix_time())?;
+            Security::Mutual(Arc::new(credentials))
+        }
     };
-    let metrics = links::LinkMetrics::default();
+    let metrics = LinkMetrics::default();
     metrics.register(registry);
     let (pool, advertised) = (pool.to_owned(), advertised.clone());
     let me = LinkIdentity { name, pool, advertised, start: fastrand::u64(..) };
-    Ok(ReplicaLinks::new(me, security, links::LinkTiming::default(), metrics))
+    Ok(ReplicaLinks::new(me, security, LinkTiming::default(), metrics))
 }
 
-/// The address of a replica that no other one asks for.
-pub(super) fn nowhere() -> Address {
-    SocketAddr::from(([127, 0, 0, 1], 1)).into()
+/// The system's resolver.
+#[derive(Clone, Copy, Debug)]
+pub struct Dns;
+
+impl Resolve for Dns {
+    fn resolve(&self, name: &Address) -> BoxFuture<'static, io::Result<Vec<Address>>> {
+        let (host, port) = (name.host().to_owned(), name.port());
+        Box::pin(async move {
+            let found = lookup_host((host, port)).await?;
+            Ok(found.map(Address::from).collect())
+        })
+    }
+}
+
+/// Why a replica cannot take part in a cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    #[error("cannot listen for other replicas on {address}")]
+    Bind { address: SocketAddr, source: io::Error },
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error("the system gives no random bytes")]
+    Random(#[source] io::Error),
+}
+
+impl ClusterError {
+    /// The remedy, if that is known.
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self {
+            Self::Bind { .. } => {
+                Some("stop the process that has it, or choose another with --cluster-listen")
+            }
+            Self::Secret(fault) => Some(fault.remedy()),
+            Self::Credentials(fault) => Some(fault.remedy()),
+            Self::Random(_) => None,
+        }
+    }
+}
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_is_resolved_to_addresses_with_its_port() {
+        let name = "localhost:9010".parse().unwrap();
+        let found = Dns.resolve(&name).await.unwrap();
+        assert!(found.iter().all(|address| address.port() == 9010) && !found.is_empty());
+    }
 }

@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 use convoy_picking::settings::{PrefixSettings, TextSizes};
 use convoy_prefix_index::ENDPOINTS_MAX;
 use convoy_raft::{
-    batch::{Batch, ClusterChange, EndpointChange, Item},
+    batch::{ClusterChange, EndpointChange, Item},
     cluster::RoleView,
     machine::PublishedMachine,
 };
@@ -35,7 +35,7 @@ const CHANGES_MAX: usize = 1024;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
-pub(super) struct Arguments {
+pub(super) struct PoolKeeper {
     pub(super) log: ReplicatedLog,
     pub(super) view: PublishedView,
     /// The endpoints that other replicas list.
@@ -45,31 +45,67 @@ pub(super) struct Arguments {
     pub(super) memberships_max: u64,
 }
 
-/// Compares forever.
-pub(super) async fn keep(arguments: Arguments) {
-    let mut comparisons = tokio::time::interval(COMPARISON_INTERVAL);
-    comparisons.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut differences, mut left_out) = (None, 0);
-    loop {
-        comparisons.tick().await;
-        let leads = matches!(arguments.log.view().role, RoleView::Alone | RoleView::Leader);
-        let Some(published) = arguments.log.published().filter(|_| leads) else {
-            // The next leader starts with no observations.
-            differences = None;
-            continue;
-        };
-        let differences = differences.get_or_insert_with(|| Differences::new(arguments.settings));
-        let mut items = arguments.items(differences, &published);
-        let before =
-            std::mem::replace(&mut left_out, leave_out(&mut items, published.places.len()));
-        if before == 0 && left_out != 0 {
-            tracing::warn!(
-                left_out,
-                "the pool has more endpoints than the {ENDPOINTS_MAX} of an index; the others are picked by load alone"
-            );
+impl PoolKeeper {
+    /// Compares forever.
+    pub(super) async fn run(self) {
+        let mut comparisons = tokio::time::interval(COMPARISON_INTERVAL);
+        comparisons.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut differences, mut left_out) = (None, 0);
+        loop {
+            comparisons.tick().await;
+            let leads = matches!(self.log.view().role, RoleView::Alone | RoleView::Leader);
+            let Some(published) = self.log.published().filter(|_| leads) else {
+                // The next leader starts with no observations.
+                differences = None;
+                continue;
+            };
+            let differences = differences.get_or_insert_with(|| Differences::new(self.settings));
+            let mut items = self.items(differences, &published);
+            let before =
+                std::mem::replace(&mut left_out, leave_out(&mut items, published.places.len()));
+            if before == 0 && left_out != 0 {
+                tracing::warn!(
+                    left_out,
+                    "the pool has more endpoints than the {ENDPOINTS_MAX} of an index; the others are picked by load alone"
+                );
+            }
+            for items in items.chunks(CHANGES_MAX) {
+                self.commit(items.to_vec()).await;
+            }
         }
-        for items in items.chunks(CHANGES_MAX) {
-            arguments.propose(items.to_vec()).await;
+    }
+
+    /// The changes that the log lacks.
+    fn items(&self, differences: &mut Differences, published: &Arc<PublishedMachine>) -> Vec<Item> {
+        let sizes = TextSizes {
+            block_bytes: published.parameters.hash.block_bytes(),
+            bytes_per_token: self.view.token_lengths().bytes_per_token(),
+        };
+        let is_full = |slot| {
+            let held = published.reader.endpoint(slot);
+            held.is_some_and(|held| u64::from(held.capacity_blocks) / 16 * 15 <= held.held_blocks)
+        };
+        let pool = IndexedPool { endpoints: &published.places, sizes, is_full: &is_full };
+        let now = clock::now();
+        let seen = self.gossip.status();
+        let since = now.checked_sub(ABSENT_MAX).unwrap_or(now);
+        let elsewhere = |address| seen.listed_by_anybody(address, since);
+        let changes = differences.find(&self.view.load(), &elsewhere, pool, now);
+        let mut items: Vec<Item> = changes.into_iter().map(Item::Endpoint).collect();
+        let memberships_max = self.memberships_max;
+        if published.parameters.memberships_max != memberships_max {
+            items.push(Item::Cluster(ClusterChange::BoundChanged { memberships_max }));
+        }
+        items
+    }
+
+    /// Returns when the change is applied here, so that it is not proposed twice, or when its outcome is uncertain.
+    async fn commit(&self, items: Vec<Item>) {
+        if let Some(index) = self.log.propose("a change of the pool", items).await
+            && let Some(applier) = self.log.applier()
+        {
+            // A replica that stopped applying is about to lose its leadership.
+            let _late = tokio::time::timeout(APPLY_TIMEOUT, applier.reading().reached(index)).await;
         }
     }
 }
@@ -83,47 +119,6 @@ fn leave_out(items: &mut Vec<Item>, known: usize) -> usize {
         !joins || joining <= room
     });
     joining.saturating_sub(room)
-}
-
-impl Arguments {
-    /// The changes that the log lacks.
-    fn items(&self, differences: &mut Differences, published: &Arc<PublishedMachine>) -> Vec<Item> {
-        let sizes = TextSizes {
-            block_bytes: published.parameters.hash.block_bytes(),
-            bytes_per_token: self.view.token_lengths().bytes_per_token(),
-        };
-        let is_full = |slot| {
-            let held = published.reader.endpoint(slot);
-            held.is_some_and(|held| u64::from(held.capacity_blocks) / 16 * 15 <= held.held_blocks)
-        };
-        let pool = IndexedPool { places: &published.places, sizes, is_full: &is_full };
-        let now = clock::now();
-        let seen = self.gossip.status();
-        let since = now.checked_sub(ABSENT_MAX).unwrap_or(now);
-        let elsewhere = |address| seen.listed_by_anybody(address, since);
-        let changes = differences.find((&self.view.load(), &elsewhere), pool, now);
-        let mut items: Vec<Item> = changes.into_iter().map(Item::Endpoint).collect();
-        let memberships_max = self.memberships_max;
-        if published.parameters.memberships_max != memberships_max {
-            items.push(Item::Cluster(ClusterChange::BoundChanged { memberships_max }));
-        }
-        items
-    }
-
-    /// Returns when the change is applied here, so that it is not proposed twice, or when its outcome is uncertain.
-    async fn propose(&self, items: Vec<Item>) {
-        let Ok(batch) = (Batch { items, ..Batch::default() }).encode() else { return };
-        match self.log.propose(batch).await {
-            Ok(index) => {
-                if let Some(applier) = self.log.applier() {
-                    let reading = applier.reading();
-                    // A replica that stopped applying is about to lose its leadership.
-                    let _late = tokio::time::timeout(APPLY_TIMEOUT, reading.reached(index)).await;
-                }
-            }
-            Err(why) => tracing::debug!(%why, "a change of the pool did not get into the log"),
-        }
-    }
 }
 
 #[cfg(test)]

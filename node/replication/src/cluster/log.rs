@@ -1,23 +1,37 @@
 //! The replicated log, for the rest of the process.
+//!
+//! Over the same links replicas ask each other for short reports, so that each can show the whole cluster.
 
-use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use convoy_raft::{
+    batch::{Batch, Item},
     cluster::{Cluster, ClusterView, ProposeError},
     machine::{Applier, PublishedMachine},
-    transport::{Caller, Frames, Lane, LinkError, ServePeers},
+    transport::{Caller, Destination, Frames, Lane, LinkError, ServePeers},
 };
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 
-use super::{
-    LogLocation, ReportSource,
-    reports::{self, OwnReport},
-    secret::{HashKey, SecretError},
-};
+use super::secret::{HashKey, SecretError};
 use crate::links::ReplicaNetwork;
+
+/// How the question for a report begins; a topic may follow. Messages of the log begin with their format, a small number,
+/// so a version without reports refuses it.
+const REPORT_QUESTION: &[u8] = b"\xffreport";
+
+/// For the reports of all other replicas.
+const REPORTS_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// Makes this replica's report on a topic; none while it stops, or if it does not know the topic.
+pub type ReportSource = Arc<dyn Fn(&[u8]) -> Option<Bytes> + Send + Sync>;
 
 /// The log that this replica takes part in. Published state stays readable while the log's driver restarts. Clones are
 /// handles of the same.
@@ -37,7 +51,8 @@ struct SharedLog {
     /// The configured key of the block hashes, and its file.
     secret: Option<(PathBuf, HashKey)>,
     propose_after: Duration,
-    report: OwnReport,
+    /// Empty until this replica has started.
+    report: OnceLock<ReportSource>,
 }
 
 /// A log without a driver: it has no state, and refuses proposals.
@@ -57,7 +72,7 @@ impl ReplicatedLog {
         let (cluster, applier) = (ArcSwapOption::empty(), ArcSwapOption::empty());
         let ready = watch::Sender::new(false);
         let location = watch::Sender::default();
-        let report = OwnReport::default();
+        let report = OnceLock::new();
         let shared =
             SharedLog { cluster, applier, ready, location, links, secret, propose_after, report };
         Self { shared: Arc::new(shared) }
@@ -93,7 +108,7 @@ impl ReplicatedLog {
     /// Waits until [`Self::is_ready`].
     pub async fn ready(&self) {
         let mut ready = self.shared.ready.subscribe();
-        // Its sender is here.
+        // Cannot fail: `self` holds the sender.
         drop(ready.wait_for(|ready| *ready).await);
     }
 
@@ -110,7 +125,7 @@ impl ReplicatedLog {
             if let LogLocation::Unavailable { why } = &*location.borrow_and_update() {
                 return why.clone();
             }
-            // Its sender is here.
+            // Cannot fail: `self` holds the sender.
             drop(location.changed().await);
         }
     }
@@ -130,17 +145,23 @@ impl ReplicatedLog {
         Err(SecretError::Other { path: path.clone() })
     }
 
-    /// The reports on `topic` of the other replicas that answer in time.
+    /// The reports on `topic` of the other replicas that answer in time. One that has left the log may still say why.
     pub async fn reports(&self, topic: &[u8]) -> Vec<Bytes> {
-        match self.links() {
-            Some(links) => reports::ask(links, &self.view(), topic).await,
-            None => Vec::new(),
-        }
+        let Some(links) = self.links() else { return Vec::new() };
+        let (view, own) = (self.view(), links.origin().name);
+        let others = view.replicas.iter().filter(|replica| replica.name != own);
+        let asked = others.filter_map(|replica| {
+            let to =
+                Destination { address: replica.address.clone()?, name: Some(replica.name.clone()) };
+            Some(links.call(&to, [REPORT_QUESTION, topic].concat().into(), REPORTS_TIMEOUT))
+        });
+        join_all(asked).await.into_iter().filter_map(Result::ok).collect()
     }
 
-    /// Sets what other replicas are told that ask for this one's report.
+    /// Sets the source of this replica's report.
     pub fn report_with(&self, source: ReportSource) {
-        self.shared.report.set(source);
+        let is_first = self.shared.report.set(source).is_ok();
+        debug_assert!(is_first, "there is one report");
     }
 
     /// The links to the other replicas; `None` in a cluster of one.
@@ -148,10 +169,17 @@ impl ReplicatedLog {
         self.shared.links.as_deref()
     }
 
-    /// Puts a batch into the log, directly or through the leader. See [`Cluster::propose`].
-    pub async fn propose(&self, batch: Bytes) -> Result<u64, ProposeError> {
-        let cluster = self.shared.cluster.load_full().ok_or(ProposeError::Stopped)?;
-        cluster.propose(batch).await
+    /// Puts `items` into the log, directly or through the leader, and returns the index of their entry. `None` if they may
+    /// not have got there, which is logged with `what` they are. See [`Cluster::propose`].
+    pub async fn propose(&self, what: &str, items: Vec<Item>) -> Option<u64> {
+        let batch = Batch { items, ..Batch::default() }.encode();
+        let batch =
+            batch.inspect_err(|fault| tracing::error!(%fault, "no encoding for {what}")).ok()?;
+        let written = match self.shared.cluster.load_full() {
+            Some(cluster) => cluster.propose(batch).await,
+            None => Err(ProposeError::Stopped),
+        };
+        written.inspect_err(|why| tracing::debug!(%why, "{what} did not get into the log")).ok()
     }
 
     /// Hands leadership and vote over. False if that takes longer than `timeout`.
@@ -173,14 +201,13 @@ impl ReplicatedLog {
             loop {
                 tokio::select! {
                     Ok(()) = applier.changed() => {
-                        if let Some(applier) = applier.borrow_and_update().clone() {
-                            if let (Some(links), Some(formed)) =
-                                (&shared.links, &applier.reading().load().facts.cluster)
-                            {
-                                links.joined(formed.id);
-                            }
-                            shared.applier.store(Some(Arc::new(applier)));
+                        let Some(applier) = applier.borrow_and_update().clone() else { continue };
+                        if let Some(links) = &shared.links
+                            && let Some(formed) = &applier.reading().load().facts.cluster
+                        {
+                            links.joined(formed.id);
                         }
+                        shared.applier.store(Some(Arc::new(applier)));
                     }
                     Ok(()) = ready.changed() => {
                         if *ready.borrow_and_update() {
@@ -197,8 +224,14 @@ impl ReplicatedLog {
 /// Requests of other replicas go to the current driver.
 impl ServePeers for ReplicatedLog {
     fn call(&self, from: Caller, question: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
-        if let Some(answer) = self.shared.report.answer(&question) {
-            return answer;
+        if let Some(topic) = question.strip_prefix(REPORT_QUESTION) {
+            let (source, topic) = (self.shared.report.get().cloned(), topic.to_vec());
+            return Box::pin(async move {
+                let source = source.ok_or(LinkError::Closed)?;
+                // A large pool takes some milliseconds.
+                let made = tokio::task::spawn_blocking(move || source(&topic)).await;
+                made.ok().flatten().ok_or(LinkError::Closed)
+            });
         }
         match self.shared.cluster.load_full() {
             Some(cluster) => cluster.call(from, question),
@@ -222,5 +255,41 @@ impl ServePeers for ReplicatedLog {
 impl fmt::Debug for ReplicatedLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReplicatedLog").field("links", &self.shared.links).finish_non_exhaustive()
+    }
+}
+
+/// The location of the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum LogLocation {
+    /// In the data directory, or about to be.
+    #[default]
+    Configured,
+    /// In a directory that is removed when this replica stops.
+    Temporary { directory: PathBuf, why: String },
+    /// In files that were deleted while they are in use: the log is lost when this replica stops.
+    Deleted { directory: PathBuf },
+    /// Nowhere, until the next attempt to open it.
+    Unavailable { why: String },
+}
+
+impl LogLocation {
+    /// A message for operators, unless the log is where they configured it.
+    pub fn problem(&self) -> Option<String> {
+        match self {
+            Self::Configured => None,
+            Self::Temporary { directory, why } => {
+                let directory = directory.display();
+                Some(format!(
+                    "the log is in {directory}, which is removed when this replica stops: {why}"
+                ))
+            }
+            Self::Deleted { directory } => {
+                let directory = directory.display();
+                Some(format!(
+                    "the data directory {directory} was deleted, so the log is lost when this replica stops; restart it to write a new one"
+                ))
+            }
+            Self::Unavailable { why } => Some(format!("the log cannot be kept: {why}")),
+        }
     }
 }

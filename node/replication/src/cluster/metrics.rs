@@ -5,7 +5,7 @@ use std::fmt::Error;
 use convoy_raft::cluster::{ClusterView, MergedEntry, RoleView};
 use prometheus_client::{
     collector::Collector,
-    encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},
+    encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{
         MetricType,
         counter::{ConstCounter, Counter},
@@ -21,14 +21,9 @@ use super::ReplicatedLog;
 /// Clones share their counters.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterMetrics {
-    entries: Family<ProposalOutcome, Counter>,
+    entries: Family<[(&'static str, &'static str); 1], Counter>,
     items: Counter,
     commit: Histogram,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ProposalOutcome {
-    outcome: &'static str,
 }
 
 impl ClusterMetrics {
@@ -39,7 +34,7 @@ impl ClusterMetrics {
             commit: Histogram::new(exponential_buckets(0.001, 2.0, 12)),
         };
         for outcome in ["committed", "failed"] {
-            drop(metrics.entries.get_or_create(&ProposalOutcome { outcome }));
+            drop(metrics.entries.get_or_create(&[("outcome", outcome)]));
         }
         let help = "Entries that this replica wrote to the log as the leader, by outcome";
         registry.register("convoy_raft_entries_written", help, metrics.entries.clone());
@@ -54,7 +49,7 @@ impl ClusterMetrics {
     pub(super) fn entry(&self, entry: MergedEntry) {
         let MergedEntry { items, committed, took } = entry;
         let outcome = if committed { "committed" } else { "failed" };
-        self.entries.get_or_create(&ProposalOutcome { outcome }).inc();
+        self.entries.get_or_create(&[("outcome", outcome)]).inc();
         if committed {
             self.items.inc_by(u64::try_from(items).unwrap_or(u64::MAX));
             self.commit.observe(took.as_secs_f64());
@@ -72,109 +67,53 @@ impl Collector for ClusterGauges {
         let published = published.as_deref();
         let applied = published.and_then(|published| published.applied).map(|at| at.index);
         let stopped = published.is_some_and(|published| published.stopped.is_some());
-        let count = |is_it: fn(&convoy_raft::cluster::ReplicaView) -> bool| {
-            view.replicas.iter().filter(|replica| is_it(replica)).count() as u64
+        let alone = usize::from(view.replicas.is_empty());
+        let alive = view.replicas.iter().filter(|replica| replica.alive).count() + alone;
+        let voting = view.replicas.iter().filter(|replica| replica.voter).count();
+        let snapshots = self.0.applier().map(|applier| applier.figures()).unwrap_or_default();
+        let mut gauge = |name, help, value: u64| {
+            let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)).encode(gauge)
         };
-        let alone = u64::from(view.replicas.is_empty());
-        let lag = applied.map(|applied| view.committed.saturating_sub(applied));
-        let gauges = [
-            (
-                "convoy_raft_term",
-                "The term of the log, which each election raises",
-                Some(view.term),
-            ),
-            (
-                "convoy_raft_generation",
-                "How often the cluster has formed, counted from 1",
-                view.generation.map(|generation| generation.number),
-            ),
-            ("convoy_raft_committed", "The last entry known as committed", Some(view.committed)),
-            ("convoy_raft_applied", "The last entry applied to the prefix index", applied),
-            ("convoy_raft_lag", "Entries committed and not applied here", lag),
-            (
-                "convoy_raft_led",
-                "1 while there is a leader with a quorum",
-                Some(u64::from(view.led)),
-            ),
-            (
-                "convoy_raft_stopped",
-                "1 once this replica could not apply an entry; the log has the reason",
-                Some(u64::from(stopped)),
-            ),
-            (
-                "convoy_cluster_ready",
-                "1 once this replica has caught up with the cluster since it started",
-                Some(u64::from(self.0.is_ready())),
-            ),
-            (
-                "convoy_cluster_replicas_declared",
-                "Declared number of replicas",
-                Some(u64::from(view.declared)),
-            ),
-            (
-                "convoy_cluster_replicas_alive",
-                "Reachable replicas, this one included",
-                Some(count(|replica| replica.alive) + alone),
-            ),
-            (
-                "convoy_cluster_replicas_voting",
-                "Replicas that vote on the log",
-                Some(count(|replica| replica.voter)),
-            ),
-        ];
-        for (name, help, value) in gauges {
-            let Some(value) = value else { continue };
-            let help = format!("{help}.");
-            let gauge = encoder.encode_descriptor(name, &help, None, MetricType::Gauge)?;
-            ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)).encode(gauge)?;
+        gauge("convoy_raft_term", "The term of the log, which each election raises.", view.term)?;
+        if let Some(generation) = view.generation {
+            let help = "How often the cluster has formed, counted from 1.";
+            gauge("convoy_raft_generation", help, generation.number)?;
         }
-        encode_disk(&self.0, &view, &mut encoder)?;
+        gauge("convoy_raft_committed", "The last entry known as committed.", view.committed)?;
+        if let Some(applied) = applied {
+            gauge("convoy_raft_applied", "The last entry applied to the prefix index.", applied)?;
+            let lag = view.committed.saturating_sub(applied);
+            gauge("convoy_raft_lag", "Entries committed and not applied here.", lag)?;
+        }
+        gauge("convoy_raft_led", "1 while there is a leader with a quorum.", view.led.into())?;
+        let help = "1 once this replica could not apply an entry; the log has the reason.";
+        gauge("convoy_raft_stopped", help, stopped.into())?;
+        let help = "1 once this replica has caught up with the cluster since it started.";
+        gauge("convoy_cluster_ready", help, self.0.is_ready().into())?;
+        let help = "Declared number of replicas.";
+        gauge("convoy_cluster_replicas_declared", help, view.declared.into())?;
+        let help = "Reachable replicas, this one included.";
+        gauge("convoy_cluster_replicas_alive", help, alive as u64)?;
+        gauge("convoy_cluster_replicas_voting", "Replicas that vote on the log.", voting as u64)?;
+        gauge("convoy_raft_log_bytes", "Size of the log on disk.", view.log.disk_bytes)?;
+        let help = "Size of the last snapshot on disk.";
+        gauge("convoy_raft_snapshot_bytes", help, snapshots.snapshot_bytes)?;
+
+        // These start again at 0 when the log is opened again.
+        let mut counter = |name, help, count: u64| {
+            let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            ConstCounter::new(count).encode(counter)
+        };
+        let help = "Writes to the log on disk, each of which waits for one sync.";
+        counter("convoy_raft_log_commits", help, view.log.commits)?;
+        counter("convoy_raft_log_written_bytes", "Bytes in those writes.", view.log.bytes)?;
+        let help = "Snapshots written of this replica's state.";
+        counter("convoy_raft_snapshots_written", help, snapshots.snapshots_written)?;
+        let help = "Snapshots of other replicas that replaced the state of this one.";
+        counter("convoy_raft_snapshots_installed", help, snapshots.snapshots_installed)?;
         encode_role(&view, &mut encoder)
     }
-}
-
-/// Metrics of log and snapshots on disk. Counters restart with a log that is opened again.
-fn encode_disk(
-    log: &ReplicatedLog,
-    view: &ClusterView,
-    encoder: &mut DescriptorEncoder<'_>,
-) -> Result<(), Error> {
-    let snapshots = log.applier().map(|applier| applier.figures()).unwrap_or_default();
-    let gauges = [
-        ("convoy_raft_log_bytes", "Size of the log on disk.", view.log.disk_bytes),
-        (
-            "convoy_raft_snapshot_bytes",
-            "Size of the last snapshot on disk.",
-            snapshots.snapshot_bytes,
-        ),
-    ];
-    for (name, help, value) in gauges {
-        let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)).encode(gauge)?;
-    }
-    let counters = [
-        (
-            "convoy_raft_log_commits",
-            "Writes to the log on disk, each of which waits for one sync.",
-            view.log.commits,
-        ),
-        ("convoy_raft_log_written_bytes", "Bytes in those writes.", view.log.bytes),
-        (
-            "convoy_raft_snapshots_written",
-            "Snapshots written of this replica's state.",
-            snapshots.snapshots_written,
-        ),
-        (
-            "convoy_raft_snapshots_installed",
-            "Snapshots of other replicas that replaced the state of this one.",
-            snapshots.snapshots_installed,
-        ),
-    ];
-    for (name, help, count) in counters {
-        let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        ConstCounter::new(count).encode(counter)?;
-    }
-    Ok(())
 }
 
 fn encode_role(view: &ClusterView, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {

@@ -8,54 +8,30 @@
 
 mod settings;
 
-pub use settings::{PeersResolver, PeersSecurity, Reach, Settings, Waits};
-
-mod siblings;
-
-pub use siblings::SiblingReplicas;
-
-mod log;
-
-pub use log::ReplicatedLog;
-
-mod reports;
-
-pub use reports::ReportSource;
-
-mod location;
-
-pub use location::LogLocation;
-
-mod start;
-
-pub use start::{ClusterParts, Subscribers};
+mod parts;
 
 mod host;
 
-pub use host::{HostNetwork, Receive, ReplicaHost};
-
-mod error;
-
-pub use error::ClusterError;
+mod siblings;
 
 mod secret;
 
-pub use secret::SecretError;
+mod log;
 
 mod driver;
-
-mod opening;
-
-pub use opening::ApplySubscriber;
-
-mod disk_trouble;
 
 mod keeper;
 
 mod observed_incarnation;
 
-pub use observed_incarnation::ObservedIncarnation;
-
 mod metrics;
 
+pub use driver::ApplySubscriber;
+pub use host::{ClusterError, Dns, HostNetwork, Receive, ReplicaHost};
+pub use log::{LogLocation, ReplicatedLog, ReportSource};
 pub use metrics::role_name;
+pub use observed_incarnation::ObservedIncarnation;
+pub use parts::{ClusterParts, Subscribers};
+pub use secret::SecretError;
+pub use settings::{ClusterSettings, PeersResolver, PeersSecurity, Reach, Waits};
+pub use siblings::SiblingReplicas;

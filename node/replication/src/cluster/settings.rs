@@ -10,7 +10,7 @@ use convoy_raft::{
 
 /// The part of this replica in a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct ClusterSettings {
     pub name: ReplicaName,
     /// The pod that this process may run in.
     pub pod: Option<String>,

@@ -1,4 +1,4 @@
-//! How late a frame is. What it says is older by that.
+//! How late a frame is, and so how much older its contents are than they seem.
 //!
 //! A machine that stood still, or a slow connection, delivers frames long after they were made. Clocks of replicas do not
 //! agree, and drift apart, so a frame is compared with others of its sender: the fastest of the last seconds was not late.
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The fastest frame is that of this time, or of the same time before it. Clocks drift apart by some milliseconds meanwhile.
+/// The fastest frame is sought in the current window and the one before. Clocks drift only some milliseconds in that time.
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// After this long without a frame, what is known of a sender's delays is forgotten.
@@ -27,7 +27,7 @@ pub(super) struct FrameDelays(BTreeMap<u64, SenderDelays>);
 
 impl FrameDelays {
     /// How late a frame is that comes at `now`. Its sender, which began at `start`, made it `sent_ms` later.
-    pub(super) fn late(&mut self, (start, sent_ms): (u64, u64), now: Instant) -> Duration {
+    pub(super) fn late(&mut self, start: u64, sent_ms: u64, now: Instant) -> Duration {
         if SENDERS_MAX <= self.0.len() && !self.0.contains_key(&start) {
             let oldest = self.0.iter().min_by_key(|(_, delays)| delays.window_began_at);
             if let Some((&oldest, _)) = oldest {
@@ -119,11 +119,11 @@ mod tests {
         let (mut delays, now) = (FrameDelays::default(), clock::now());
         for start in 1..1000 {
             let now = now + start * WINDOW;
-            delays.late((start.into(), 0), now);
-            delays.late((0, u64::from(start) * 10_000), now);
+            delays.late(start.into(), 0, now);
+            delays.late(0, u64::from(start) * 10_000, now);
         }
         assert_eq!(delays.0.len(), SENDERS_MAX);
-        let late = delays.late((0, 999 * 10_000), now + 1000 * WINDOW);
+        let late = delays.late(0, 999 * 10_000, now + 1000 * WINDOW);
         assert_eq!(late, WINDOW);
     }
 }

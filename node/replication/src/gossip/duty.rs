@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     endpoints::{Attempt, GossipedEndpoint, GossipedEndpoints},
-    remote_replica::RemoteReplica,
+    remote_replica::{EndpointRow, RemoteReplica},
 };
 
 /// Failures in a row after which other replicas try.
@@ -58,6 +58,21 @@ struct Before {
     covered: Option<Instant>,
 }
 
+/// What `others` say of the endpoints that are ready for them, each with their rank there.
+fn ranked<'a>(
+    others: &[&'a RemoteReplica],
+    endpoints: &GossipedEndpoints,
+    now: Instant,
+) -> impl Iterator<Item = (&'a ReplicaName, &'a EndpointRow, DutyRank)> {
+    others.iter().flat_map(move |&other| {
+        let theirs = weight(&other.name);
+        other.rows().filter(|row| row.ready).filter_map(move |row| {
+            let endpoint = endpoints.get(row.index)?;
+            Some((&other.name, row, DutyRank::new(Some(row.attempt), theirs, endpoint.weight, now)))
+        })
+    })
+}
+
 /// The replica that ranks first at each endpoint, of this one and `others`, which are alive.
 pub(super) fn owners<'a>(
     me: &'a ReplicaName,
@@ -71,25 +86,20 @@ pub(super) fn owners<'a>(
         Some((DutyRank::new(endpoint.attempt, mine, endpoint.weight, now), me))
     };
     let mut first: Vec<_> = endpoints.all().iter().map(own_rank).collect();
-    for other in others {
-        let theirs = weight(&other.name);
-        for row in other.rows().filter(|row| row.ready) {
-            if let (Some(endpoint), Some(first)) =
-                (endpoints.get(row.index), first.get_mut(row.index))
-            {
-                let rank = DutyRank::new(Some(row.attempt), theirs, endpoint.weight, now);
-                if first.is_none_or(|(known, _)| rank < known) {
-                    *first = Some((rank, &other.name));
-                }
-            }
+    for (other, row, rank) in ranked(others, endpoints, now) {
+        if let Some(first) = first.get_mut(row.index)
+            && first.is_none_or(|(known, _)| rank < known)
+        {
+            *first = Some((rank, other));
         }
     }
     first.into_iter().map(|first| Some(first?.1)).collect()
 }
 
-/// The endpoints that this replica scrapes while `others` are alive. `interval` is that between two scrapes.
+/// The endpoints that this replica scrapes while `others` are alive. `interval` is the time between two scrapes.
 pub(super) fn of(
-    (me, interval): (&ReplicaName, Duration),
+    me: &ReplicaName,
+    interval: Duration,
     endpoints: &GossipedEndpoints,
     others: &[&RemoteReplica],
     now: Instant,
@@ -102,21 +112,13 @@ pub(super) fn of(
         |endpoint: &GossipedEndpoint| DutyRank::new(endpoint.attempt, mine, endpoint.weight, now);
     let ranks: Vec<_> = endpoints.all().iter().map(rank).collect();
     let mut before = vec![Before::default(); ranks.len()];
-    for other in others {
-        let theirs = weight(&other.name);
-        for row in other.rows().filter(|row| row.ready) {
-            let (Some(endpoint), Some(mine)) = (endpoints.get(row.index), ranks.get(row.index))
-            else {
-                continue;
-            };
-            let rank = DutyRank::new(Some(row.attempt), theirs, endpoint.weight, now);
-            if rank < *mine
-                && let Some(before) = before.get_mut(row.index)
-            {
-                let pause = if rank.fails { FAILING_INTERVAL } else { Duration::ZERO };
-                before.count += 1;
-                before.covered = before.covered.max(Some(row.attempt.at + pause));
-            }
+    for (_, row, rank) in ranked(others, endpoints, now) {
+        if ranks.get(row.index).is_some_and(|mine| rank < *mine)
+            && let Some(before) = before.get_mut(row.index)
+        {
+            let pause = if rank.fails { FAILING_INTERVAL } else { Duration::ZERO };
+            before.count += 1;
+            before.covered = before.covered.max(Some(row.attempt.at + pause));
         }
     }
     let is_mine = |before: &Before| {

@@ -10,10 +10,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::outcomes::ReportedOutcomes;
 
-/// Endpoints at most: more than any list can name. A larger number is a fault, or an attempt to fill memory.
+/// The most endpoints, which is more than any list can name. A larger number is a fault, or an attempt to fill memory.
 pub(super) const ENDPOINTS_MAX: usize = 32 * 1024;
 
-/// What was found in an engine's cache is told once it is about so many tokens. The leader learns from several times as many.
+/// Cache hits are sent once they cover about this many tokens. The leader needs several times as many to learn from.
 const CACHED_TOLD_MIN: u64 = 16 << 10;
 
 /// Adapters of an endpoint that a replica tells others.
@@ -164,7 +164,7 @@ impl GossipedEndpoints {
             && self.members.iter().zip(&view.members).all(same)
     }
 
-    /// Takes over the members of `view`, in the update of this number.
+    /// Reads the members of `view`, in the update of this number.
     pub(super) fn list(&mut self, view: &View, update: u64) {
         let mut before: Vec<_> =
             self.all.iter_mut().map(|endpoint| endpoint.listed.take()).collect();
@@ -192,7 +192,7 @@ impl GossipedEndpoints {
         }
     }
 
-    /// Takes over the counters and loads of `view`, whose members were listed before.
+    /// Reads the counters and loads of `view`, whose members were listed before.
     pub(super) fn update(&mut self, view: &View, update: u64) {
         for (&index, member) in self.members.iter().zip(&view.members) {
             let Some(endpoint) = self.all.get_mut(index) else { continue };
@@ -259,7 +259,7 @@ impl GossipedEndpoint {
         self.listed = Some(Listed { endpoint, ready, read, cached, adapters_turn });
     }
 
-    /// Takes over which adapters it was sent requests for.
+    /// Reads the adapters for which requests were sent to it.
     fn count_adapters(&mut self, update: u64) {
         let Some(Listed { endpoint, adapters_turn, .. }) = &mut self.listed else { return };
         for sent in endpoint.in_flight.adapters().sent_since(adapters_turn) {
@@ -271,7 +271,7 @@ impl GossipedEndpoint {
         self.adapters.drain(..too_many);
     }
 
-    /// Takes over what became of the prompts that were sent here.
+    /// Reads what became of the prompts that were sent here.
     fn count_prompts(&mut self, update: u64) {
         let Some(listed) = &mut self.listed else { return };
         let (now, cold_turn) =
@@ -341,7 +341,7 @@ impl GossipedEndpoint {
         Some(here.minus(listed.counted()).plus(self.all()))
     }
 
-    /// Takes what another replica has under way `now` for what it had `before`.
+    /// Replaces what another replica had under way `before` with what it has `now`.
     pub(super) fn replace_under_way(&mut self, before: Tally, now: Tally) {
         self.others_under_way = self.others_under_way.minus(before).plus(now);
         if let Some(listed) = &self.listed {
@@ -349,7 +349,7 @@ impl GossipedEndpoint {
         }
     }
 
-    /// Takes what another replica reports of its prompts `now` for what it reported `before`. It did so at `made_at`.
+    /// Replaces another replica's report of its prompts with the one that it made at `made_at`.
     pub(super) fn hear_reading(
         &mut self,
         before: &ReadingReport,
@@ -365,7 +365,7 @@ impl GossipedEndpoint {
         }
     }
 
-    /// Takes what is unread of another replica's prompts `now` for what was `before`.
+    /// Replaces what was unread of another replica's prompts `before` with what is unread `now`.
     pub(super) fn replace_unread(
         &mut self,
         before: Option<&ReadingReport>,

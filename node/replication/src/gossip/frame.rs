@@ -84,7 +84,8 @@ impl LatestChanges {
 /// whose tallies count here.
 pub(super) fn next(
     endpoints: &GossipedEndpoints,
-    (update, counting): (u64, u64),
+    update: u64,
+    counting: u64,
     cursor: &mut Cursor,
     now: Instant,
 ) -> Gossip {

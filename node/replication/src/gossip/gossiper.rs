@@ -6,6 +6,7 @@
 //! Restarts: without state. Streams end with it, and the next ones begin with the whole state.
 
 use std::{
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -17,19 +18,25 @@ use convoy_serving::{
     queue::{ReportedQueue, RequestQueue},
     tenants::{GossipedTenants, UntoldCharges},
 };
+use convoy_supervision::{ChildSpec, Inbox, Policy};
 use convoy_system::{
     clock,
-    intake::{Admitted, Intake, IntakeRefused},
+    intake::{Intake, IntakeRefused},
+};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
 };
 use prost::Message as _;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep,
+};
 
 use super::{
     frame::{Cursor, PendingChanges},
     handle::{GossipHandle, GossipMessage},
     mesh::{HeardQueue, Mesh},
-    metrics::GossipMetrics,
 };
 use crate::links::PeerLife;
 
@@ -43,62 +50,34 @@ const DEFER_MAX: Duration = Duration::from_millis(12);
 /// Between two frames to a replica when nothing has changed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Between two times that the whole state is sent.
+/// The whole state is sent again after this time.
 const FULL_STATE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Between two updates of the status, which also remove silent replicas and unlisted endpoints.
 const TIDY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The messages of the gossiper.
-#[derive(Debug)]
-pub enum Msg {
-    Link(Admitted<GossipMessage>),
-    Attempted(Admitted<ScrapeAttempt>),
-    RoundDue,
-}
-
-impl From<Admitted<GossipMessage>> for Msg {
-    fn from(message: Admitted<GossipMessage>) -> Self {
-        Self::Link(message)
-    }
-}
-
-impl From<Admitted<ScrapeAttempt>> for Msg {
-    fn from(attempt: Admitted<ScrapeAttempt>) -> Self {
-        Self::Attempted(attempt)
-    }
-}
-
-/// The actor.
-#[derive(Clone, Copy, Debug)]
-pub struct Gossiper;
-
 /// What the gossiper starts with.
 #[derive(Clone, Debug)]
-pub struct Arguments {
+pub struct GossiperParts {
     /// Between two scrapes of one endpoint.
     pub pace: ScrapePace,
     pub handle: GossipHandle,
     pub view: PublishedView,
     pub book: Intake<Vec<ScrapedLoad>>,
     pub duty: watch::Sender<Arc<ScrapeDuty>>,
-    pub metrics: GossipMetrics,
 }
 
 /// The mesh, and the streams to other replicas.
 #[derive(Debug)]
-pub struct State {
-    arguments: Arguments,
+struct Gossiper {
+    parts: GossiperParts,
+    metrics: GossipMetrics,
     mesh: Mesh,
     /// `None` if tenants have no limits.
     tenants: Option<GossipedTenants>,
     streams: Vec<OutgoingStream>,
-    /// A round is scheduled.
-    is_scheduled: bool,
     /// A round was sent with hints since the next one was scheduled.
     sent_with_hints: bool,
-    /// There are no other replicas, and so no rounds.
-    is_idle: bool,
     round_at: Instant,
     divided_at: Instant,
     tidied_at: Instant,
@@ -124,71 +103,71 @@ struct OutgoingStream {
     full_state_at: Instant,
 }
 
-impl Actor for Gossiper {
-    type Msg = Msg;
-    type State = State;
-    type Arguments = Arguments;
-
-    async fn pre_start(
-        &self,
-        _myself: ActorRef<Msg>,
-        arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
-        let (mesh, now) = (Mesh::new(arguments.handle.identity().clone()), clock::now());
-        arguments.duty.send_replace(Arc::new(ScrapeDuty::All));
-        if let Some(queue) = arguments.handle.queue() {
-            queue.forget_others();
-        }
-        Ok(State {
-            tenants: arguments.handle.tenants().cloned().map(GossipedTenants::new),
-            arguments,
-            mesh,
-            streams: Vec::new(),
-            is_scheduled: false,
-            sent_with_hints: false,
-            is_idle: true,
-            round_at: now,
-            divided_at: now,
-            tidied_at: now,
+impl GossiperParts {
+    /// The gossiper as a supervisor's child. Registers its metrics.
+    pub fn child(self, registry: &mut Registry) -> ChildSpec {
+        let metrics = GossipMetrics::register(registry);
+        ChildSpec::worker("gossiper", Policy::ESSENTIAL, move || {
+            let gossiper = Gossiper::new(self.clone(), metrics.clone(), clock::now());
+            let (messages, attempts) = self.handle.inboxes();
+            gossiper.run(messages, attempts)
         })
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<Msg>,
-        msg: Msg,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        let now = clock::now();
-        match msg {
-            Msg::Link(message) => state.on_message(message.body, now),
-            Msg::Attempted(attempt) => state.mesh.attempted(&attempt.body),
-            Msg::RoundDue => {
-                state.is_scheduled = false;
-                let is_sent = std::mem::take(&mut state.sent_with_hints);
-                if !is_sent && !state.arguments.handle.take_hints_expected() {
-                    state.round(now, Sending::Alone);
-                }
-            }
-        }
-        if !(state.streams.is_empty() && state.mesh.is_alone()) {
-            state.is_idle = false;
-            if !std::mem::replace(&mut state.is_scheduled, true) {
-                let since = now.saturating_duration_since(state.round_at);
-                let rest = ROUND_INTERVAL.saturating_sub(since);
-                let delay = if rest.is_zero() { ROUND_INTERVAL } else { rest };
-                drop(myself.send_after(delay, || Msg::RoundDue));
-            }
-        } else if !std::mem::replace(&mut state.is_idle, true) {
-            // This replica is the last one, and scrapes every endpoint.
-            state.divide(now);
-            state.tidy(now);
-        }
-        Ok(())
     }
 }
 
-impl State {
+impl Gossiper {
+    fn new(parts: GossiperParts, metrics: GossipMetrics, now: Instant) -> Self {
+        parts.duty.send_replace(Arc::new(ScrapeDuty::All));
+        if let Some(queue) = parts.handle.queue() {
+            queue.forget_others();
+        }
+        Self {
+            mesh: Mesh::new(parts.handle.identity().clone()),
+            tenants: parts.handle.tenants().cloned().map(GossipedTenants::new),
+            parts,
+            metrics,
+            streams: Vec::new(),
+            sent_with_hints: false,
+            round_at: now,
+            divided_at: now,
+            tidied_at: now,
+        }
+    }
+
+    async fn run(mut self, mut messages: Inbox<GossipMessage>, mut attempts: Inbox<ScrapeAttempt>) {
+        let (mut round, mut is_scheduled) = (pin!(sleep(Duration::ZERO)), false);
+        // There are no other replicas, and so no rounds.
+        let mut is_idle = true;
+        loop {
+            tokio::select! {
+                // A round first takes in what has arrived.
+                biased;
+                Some(message) = messages.recv() => self.on_message(message.body, clock::now()),
+                Some(attempt) = attempts.recv() => self.mesh.attempted(&attempt.body),
+                () = &mut round, if is_scheduled => {
+                    is_scheduled = false;
+                    let is_sent = std::mem::take(&mut self.sent_with_hints);
+                    if !is_sent && !self.parts.handle.take_hints_expected() {
+                        self.round(clock::now(), Sending::Alone);
+                    }
+                }
+                else => return,
+            }
+            if !(self.streams.is_empty() && self.mesh.is_alone()) {
+                is_idle = false;
+                if !std::mem::replace(&mut is_scheduled, true) {
+                    let since = clock::now().saturating_duration_since(self.round_at);
+                    let rest = ROUND_INTERVAL.saturating_sub(since);
+                    round.set(sleep(if rest.is_zero() { ROUND_INTERVAL } else { rest }));
+                }
+            } else if !std::mem::replace(&mut is_idle, true) {
+                // This replica is the last one, and scrapes every endpoint.
+                self.divide(clock::now());
+                self.tidy(clock::now());
+            }
+        }
+    }
+
     fn on_message(&mut self, message: GossipMessage, now: Instant) {
         match message {
             GossipMessage::Connected { to, frames } => {
@@ -203,29 +182,29 @@ impl State {
                 });
             }
             GossipMessage::Received { from, stream, frame } => {
-                self.arguments.metrics.frames_received.inc();
+                self.metrics.frames_received.inc();
                 let received = self.mesh.receive(&from, stream, &frame, now);
                 self.hear_queues();
                 for (start, text) in self.mesh.take_text() {
-                    self.arguments.view.token_lengths().hear(start, text);
+                    self.parts.view.token_lengths().hear(start, text);
                 }
                 match received {
                     Ok(loads) if loads.is_empty() => {}
                     Ok(loads) => {
-                        let offered = self.arguments.book.offer(loads);
+                        let offered = self.parts.book.offer(loads);
                         if let Err(IntakeRefused::Full(_)) = offered {
-                            self.arguments.metrics.dropped.inc();
+                            self.metrics.dropped.inc();
                         }
                     }
                     Err(error) => {
-                        self.arguments.metrics.garbled.inc();
+                        self.metrics.garbled.inc();
                         tracing::warn!(replica = from.name.as_str(), %error, "cannot read a gossip frame");
                     }
                 }
             }
             GossipMessage::Ended { from, stream } => {
                 self.mesh.ended(&from, stream);
-                if let Some(queue) = self.arguments.handle.queue()
+                if let Some(queue) = self.parts.handle.queue()
                     && !self.mesh.knows(from.start)
                 {
                     queue.forget(from.start);
@@ -241,7 +220,7 @@ impl State {
 
     /// Passes on what other replicas said of their waiting requests and their tenants.
     fn hear_queues(&mut self) {
-        let queue = self.arguments.handle.queue();
+        let queue = self.parts.handle.queue();
         for HeardQueue { from, begins, made_at, rows, tallies, tenants } in self.mesh.take_queues()
         {
             if let Some(queue) = queue {
@@ -258,13 +237,13 @@ impl State {
 
     fn round(&mut self, now: Instant, sending: Sending) {
         self.round_at = now;
-        let queue = self.arguments.handle.queue().map(RequestQueue::reported);
-        self.mesh.update(&self.arguments.view.load());
+        let queue = self.parts.handle.queue().map(RequestQueue::reported);
+        self.mesh.update(&self.parts.view.load());
         if let Some(tenants) = &self.tenants {
             tenants.collect(self.streams.iter_mut().map(|stream| &mut stream.charges));
         }
-        self.send((now, sending), queue.unwrap_or_default());
-        let divide_interval = (self.arguments.pace.interval() / 8).max(ROUND_INTERVAL);
+        self.send(now, sending, queue.unwrap_or_default());
+        let divide_interval = (self.parts.pace.interval() / 8).max(ROUND_INTERVAL);
         if divide_interval <= now.saturating_duration_since(self.divided_at) {
             self.divide(now);
         }
@@ -276,8 +255,8 @@ impl State {
     /// Publishes which endpoints this replica scrapes.
     fn divide(&mut self, now: Instant) {
         self.divided_at = now;
-        let duty = self.mesh.duty(self.arguments.pace.interval(), now);
-        self.arguments.duty.send_if_modified(|known| {
+        let duty = self.mesh.duty(self.parts.pace.interval(), now);
+        self.parts.duty.send_if_modified(|known| {
             let changed = **known != duty;
             if changed {
                 *known = Arc::new(duty);
@@ -289,27 +268,27 @@ impl State {
     fn tidy(&mut self, now: Instant) {
         self.tidied_at = now;
         let status = self.mesh.tidy(now);
-        self.arguments.view.token_lengths().forget_unless(|start| self.mesh.knows(start));
+        self.parts.view.token_lengths().forget_unless(|start| self.mesh.knows(start));
         if let Some(tenants) = &mut self.tenants {
             let is_silent = |start| self.mesh.silent(now).any(|silent| silent == start);
             tenants.forget_unless(|start| self.mesh.knows(start) && !is_silent(start));
         }
-        if let Some(queue) = self.arguments.handle.queue() {
+        if let Some(queue) = self.parts.handle.queue() {
             // Nobody gives way to requests of a replica that does not answer.
             self.mesh.silent(now).for_each(|silent| queue.forget(silent));
             queue.hears(self.mesh.hears());
         }
-        self.arguments.metrics.replicas.set(i64::try_from(status.replicas.len()).unwrap_or(0));
-        self.arguments.handle.publish(status);
+        self.metrics.replicas.set(i64::try_from(status.replicas.len()).unwrap_or(0));
+        self.parts.handle.publish(status);
     }
 
     /// Sends a frame to every replica that has taken the last one and for which one is due.
-    fn send(&mut self, (now, sending): (Instant, Sending), reported: ReportedQueue) {
+    fn send(&mut self, now: Instant, sending: Sending, reported: ReportedQueue) {
         self.streams.retain(|stream| !stream.frames.is_closed());
         // Most replicas have received the same, and get the same frame.
         let mut encoded: Vec<(Cursor, Cursor, Bytes)> = Vec::new();
         let mut served = Vec::with_capacity(self.streams.len());
-        let queue = self.arguments.handle.queue();
+        let queue = self.parts.handle.queue();
         for stream in &mut self.streams {
             // A replica may be connected at two addresses, and receives gossip at one.
             if served.contains(&stream.to.start) {
@@ -332,7 +311,7 @@ impl State {
                 let mut to = stream.cursor;
                 let mut frame = self.mesh.frame(&mut to, now);
                 if frame.begins {
-                    frame.text = self.arguments.view.token_lengths().told();
+                    frame.text = self.parts.view.token_lengths().told();
                 }
                 if let Some(queue) = queue {
                     frame.queue = queue.report(&mut to.queue, reported, now);
@@ -351,7 +330,7 @@ impl State {
             stream.cursor = to;
             stream.sent_at = now;
             permit.send(frame);
-            self.arguments.metrics.frames_sent.inc();
+            self.metrics.frames_sent.inc();
         }
     }
 }
@@ -364,6 +343,34 @@ impl OutgoingStream {
             PendingChanges::Deferrable if sending == Sending::WithHints => true,
             PendingChanges::Deferrable => DEFER_MAX <= since,
             PendingChanges::None => KEEPALIVE_INTERVAL <= since,
+        }
+    }
+}
+
+/// Clones count together.
+#[derive(Clone, Debug)]
+struct GossipMetrics {
+    frames_sent: Counter,
+    frames_received: Counter,
+    garbled: Counter,
+    /// Received, but refused by the endpoint book.
+    dropped: Counter,
+    replicas: Gauge,
+}
+
+impl GossipMetrics {
+    fn register(registry: &mut Registry) -> Self {
+        let (frames, replicas) = (Family::<_, Counter>::default(), Gauge::default());
+        registry.register("convoy_gossip_frames", "Frames of gossip, by outcome", frames.clone());
+        let help = "Other replicas that sent gossip within the last second";
+        registry.register("convoy_gossip_replicas", help, replicas.clone());
+        let of = |outcome: &'static str| frames.get_or_create_owned(&[("outcome", outcome)]);
+        Self {
+            frames_sent: of("told"),
+            frames_received: of("heard"),
+            garbled: of("garbled"),
+            dropped: of("dropped"),
+            replicas,
         }
     }
 }

@@ -14,20 +14,19 @@ use bytes::Bytes;
 use convoy_picking::endpoints::ScrapeAttempt;
 use convoy_raft::identity::ReplicaName;
 use convoy_serving::{queue::RequestQueue, tenants::TenantAccounts};
-use convoy_supervision::rewire;
+use convoy_supervision::{Inbox, inbox};
 use convoy_system::{
     clock,
-    intake::{Admitted, Intake, IntakeRefused},
+    intake::{Intake, IntakeRefused},
 };
 use futures_util::{
     FutureExt, StreamExt,
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use ractor::{ActorRef, Message};
 use tokio::sync::mpsc;
 
-use super::{mesh::GossipIdentity, status::GossipStatus};
+use super::mesh::{GossipIdentity, GossipStatus};
 use crate::links::{Gossip, PeerLife, ReplicaNetwork};
 
 /// Messages that wait for the gossiper: what seven replicas send in 50 ms.
@@ -41,7 +40,7 @@ const ATTEMPTS_WAITING_MAX: usize = 1024;
 
 /// What links send to the gossiper.
 #[derive(Debug)]
-pub enum GossipMessage {
+pub(super) enum GossipMessage {
     /// A replica takes frames, one at a time.
     Connected {
         to: PeerLife,
@@ -80,7 +79,7 @@ pub struct GossipHandle {
 }
 
 impl GossipHandle {
-    /// For the replica that others know by `identity`. Refuses messages until [`Self::rewire`] is called.
+    /// For the replica that others know by `identity`. Refuses messages until a gossiper runs.
     pub fn new(identity: GossipIdentity) -> Self {
         Self {
             identity: Arc::new(identity),
@@ -103,9 +102,8 @@ impl GossipHandle {
         handle
     }
 
-    /// Makes `queue` one with those of the other replicas. Call it before the gossiper starts.
+    /// Shares `queue` with the other replicas. Call it once, before the gossiper starts.
     pub fn share_queue(&self, queue: RequestQueue) {
-        // It is called once.
         drop(self.queue.set(queue));
     }
 
@@ -113,7 +111,7 @@ impl GossipHandle {
         self.queue.get()
     }
 
-    /// Makes `tenants` one with the accounts of the other replicas. Call it once, before the gossiper starts.
+    /// Shares the accounts of `tenants` with the other replicas. Call it once, before the gossiper starts.
     pub fn share_tenants(&self, tenants: TenantAccounts) {
         drop(self.tenants.set(tenants));
     }
@@ -151,14 +149,10 @@ impl GossipHandle {
         self.attempts.clone()
     }
 
-    /// Sends to `gossiper` from now on.
-    pub fn rewire<M>(&self, gossiper: &ActorRef<M>)
-    where
-        M: Message + From<Admitted<GossipMessage>> + From<Admitted<ScrapeAttempt>>,
-    {
+    /// Sends to the caller from now on, which is a gossiper that starts.
+    pub(super) fn inboxes(&self) -> (Inbox<GossipMessage>, Inbox<ScrapeAttempt>) {
         self.starts.fetch_add(1, Ordering::Relaxed);
-        rewire(&self.messages, gossiper.clone());
-        rewire(&self.attempts, gossiper.clone());
+        (inbox(&self.messages), inbox(&self.attempts))
     }
 
     /// Sends `message` once there is room; false if no gossiper runs.

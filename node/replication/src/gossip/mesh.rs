@@ -5,11 +5,13 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     time::{Duration, Instant},
 };
 
 use convoy_picking::endpoints::{ScrapeAttempt, ScrapeDuty, ScrapedLoad, View};
 use convoy_proto::replica::{Gossip, ModelText, QueuedTenant, TenantUse};
+use convoy_raft::identity::ReplicaName;
 use convoy_serving::queue::QueueTallies;
 use prost::Message as _;
 
@@ -19,7 +21,6 @@ use super::{
     endpoints::{Attempt, GossipedEndpoints},
     frame::{self, Cursor, LatestChanges, PendingChanges},
     remote_replica::RemoteReplica,
-    status::GossipStatus,
     wire::Garbled,
 };
 use crate::links::PeerLife;
@@ -91,7 +92,7 @@ impl Mesh {
         }
     }
 
-    /// Takes over what changed in the view.
+    /// Reads what changed in the view.
     pub fn update(&mut self, view: &View) {
         self.updates += 1;
         if !self.endpoints.fits(view) {
@@ -121,7 +122,7 @@ impl Mesh {
 
     /// The next frame for a replica at `cursor`. Advances the cursor.
     pub fn frame(&self, cursor: &mut Cursor, now: Instant) -> Gossip {
-        let mut frame = frame::next(&self.endpoints, (self.updates, self.counting()), cursor, now);
+        let mut frame = frame::next(&self.endpoints, self.updates, self.counting(), cursor, now);
         let since_start = now.saturating_duration_since(self.me.started_at);
         frame.sent_ms = u64::try_from(since_start.as_millis()).ok();
         frame
@@ -174,7 +175,7 @@ impl Mesh {
             return Ok(Vec::new());
         };
         // Replicas of the previous release do not say when a frame was made.
-        let late = frame.sent_ms.map(|sent_ms| self.delays.late((from.start, sent_ms), now));
+        let late = frame.sent_ms.map(|sent_ms| self.delays.late(from.start, sent_ms, now));
         let made_at = now.checked_sub(late.unwrap_or_default()).unwrap_or(now);
         let rows = std::mem::take(&mut frame.queue);
         let tenants = std::mem::take(&mut frame.tenants);
@@ -184,14 +185,9 @@ impl Mesh {
             self.text.push((from.start, std::mem::take(&mut frame.text)));
         }
         self.queues.push(HeardQueue { from: from.start, begins, made_at, rows, tallies, tenants });
-        let loads = sender.apply(frame, &mut self.endpoints, counting, (made_at, now))?;
+        let loads = sender.apply(frame, &mut self.endpoints, counting, made_at, now)?;
         if complete && let Some(mut other) = self.joining.remove(&from.start) {
-            let before = self.others.remove(&from.start);
-            if let Some(before) = &before {
-                other.continue_outcomes(before, &self.endpoints, now);
-                before.leave(&mut self.endpoints);
-            }
-            other.join(before.as_ref(), &mut self.endpoints);
+            other.join(self.others.remove(&from.start).as_ref(), &mut self.endpoints, now);
             self.others.insert(from.start, other);
         }
         Ok(loads)
@@ -281,10 +277,59 @@ impl Mesh {
         listed
     }
 
-    /// The endpoints that this replica scrapes.
-    /// `interval` is that between two scrapes.
+    /// The endpoints that this replica scrapes. `interval` is the time between two scrapes.
     pub fn duty(&self, interval: Duration, now: Instant) -> ScrapeDuty {
         let alive: Vec<_> = self.alive(now).collect();
-        duty::of((&self.me.origin.name, interval), &self.endpoints, &alive, now)
+        duty::of(&self.me.origin.name, interval, &self.endpoints, &alive, now)
+    }
+}
+
+/// How long an endpoint is remembered after the last replica listed it.
+const UNLISTED_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The status that gossip publishes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GossipStatus {
+    /// The other replicas that are alive.
+    pub replicas: Vec<ReplicaName>,
+    pub endpoints: BTreeMap<SocketAddr, SharedEndpoint>,
+}
+
+/// An endpoint that some replica lists, or listed lately.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedEndpoint {
+    /// When a live replica last listed it, this one included.
+    pub listed_at: Instant,
+    /// The replica that scrapes it, unless another has to step in. None while it is not ready.
+    pub owner: Option<ReplicaName>,
+}
+
+impl GossipStatus {
+    /// Whether any live replica has listed `address` since `since`.
+    pub fn listed_by_anybody(&self, address: SocketAddr, since: Instant) -> bool {
+        self.endpoints.get(&address).is_some_and(|endpoint| since <= endpoint.listed_at)
+    }
+
+    /// Records the endpoints that are listed `now`, each with its owner if it is ready anywhere.
+    pub(super) fn update<'a>(
+        &mut self,
+        listed: impl Iterator<Item = (SocketAddr, Option<&'a ReplicaName>)>,
+        now: Instant,
+    ) {
+        self.endpoints.retain(|_, endpoint| {
+            endpoint.owner = None;
+            now.saturating_duration_since(endpoint.listed_at) < UNLISTED_TIMEOUT
+        });
+        for (address, owner) in listed {
+            // Replicas may list two pods at one address for a while.
+            if owner.is_none()
+                && let Some(known) = self.endpoints.get_mut(&address)
+            {
+                known.listed_at = now;
+                continue;
+            }
+            let endpoint = SharedEndpoint { listed_at: now, owner: owner.cloned() };
+            self.endpoints.insert(address, endpoint);
+        }
     }
 }

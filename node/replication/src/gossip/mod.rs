@@ -11,15 +11,13 @@
 //! requests it has sent there less those that ended, and the loads that it scraped. A new stream begins with the whole
 //! state.
 
-pub mod gossiper;
+mod gossiper;
 
 mod handle;
 
 mod mesh;
 
 mod endpoints;
-
-mod heard_outcomes;
 
 mod remote_replica;
 
@@ -33,15 +31,10 @@ mod delay;
 
 mod wire;
 
-mod status;
-
-mod metrics;
-
 pub use frame::{Cursor, PendingChanges};
-pub use handle::{GossipHandle, GossipMessage};
-pub use mesh::{GossipIdentity, Mesh};
-pub use metrics::GossipMetrics;
-pub use status::{GossipStatus, SharedEndpoint};
+pub use gossiper::GossiperParts;
+pub use handle::GossipHandle;
+pub use mesh::{GossipIdentity, GossipStatus, Mesh, SharedEndpoint};
 pub use wire::Garbled;
 
 #[cfg(test)]

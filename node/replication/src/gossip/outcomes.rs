@@ -20,7 +20,7 @@ impl ReportedOutcomes {
         self.read = EventCounts::default();
     }
 
-    /// Takes over what was counted. True if others are to know: while nothing is wrong, they need not hear that requests
+    /// Reads what was counted. True if the others should be told: while nothing is wrong, they need not hear that requests
     /// go well.
     pub(super) fn update(&mut self, health: &EndpointHealth) -> bool {
         let now = health.counts();

@@ -1,6 +1,7 @@
 //! Another replica, as its frames describe it and its endpoints.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -10,7 +11,7 @@ use convoy_picking::endpoints::{
     ScrapedLoad, Tally,
 };
 use convoy_proto::replica::{
-    AdapterUses, Attempts, Gossip, Listed, Loads, Prompts, Readings, Tallies,
+    AdapterUses, Attempts, Gossip, Listed, Loads, Outcomes, Prompts, Readings, Tallies,
 };
 use convoy_raft::identity::ReplicaName;
 
@@ -27,7 +28,7 @@ pub(super) struct RemoteReplica {
     pub(super) stream: u64,
     pub(super) heard_at: Instant,
     /// Whether its whole state has arrived, and its tallies are part of `GossipedEndpoint::others`.
-    pub(super) counts: bool,
+    counts: bool,
     /// Its endpoints, by its own indexes.
     rows: Vec<Option<EndpointRow>>,
 }
@@ -46,7 +47,7 @@ pub(super) struct EndpointRow {
     /// What was found of the prompts that it has sent there; `None` until it has said so.
     cached: Option<CachedTokens>,
     /// How its requests went there; `None` until it has said so.
-    pub(super) outcomes: Option<EventCounts>,
+    outcomes: Option<EventCounts>,
     /// No tally has arrived since the endpoint was listed.
     is_new: bool,
     engine: Load,
@@ -70,7 +71,8 @@ impl RemoteReplica {
         frame: Gossip,
         endpoints: &mut GossipedEndpoints,
         counting: u64,
-        (made_at, now): (Instant, Instant),
+        made_at: Instant,
+        now: Instant,
     ) -> Result<Vec<ScrapedLoad>, Garbled> {
         self.heard_at = now;
         for theirs in frame.unlisted {
@@ -95,19 +97,15 @@ impl RemoteReplica {
     }
 
     /// The endpoint at the remote replica's index `theirs`.
-    pub(super) fn row(&mut self, theirs: u32) -> Result<&mut EndpointRow, Garbled> {
+    fn row(&mut self, theirs: u32) -> Result<&mut EndpointRow, Garbled> {
         let row = self.rows.get_mut(theirs as usize).and_then(Option::as_mut);
         row.ok_or(Garbled::Unlisted)
     }
 
     fn unlist(&mut self, theirs: u32, endpoints: &mut GossipedEndpoints) {
         let row = self.rows.get_mut(theirs as usize).and_then(Option::take);
-        if let Some(row) = row.filter(|_| self.counts)
-            && let Some(endpoint) = endpoints.get_mut(row.index)
-        {
-            endpoint.others = endpoint.others.minus(row.tally);
-            endpoint.replace_under_way(row.under_way, Tally::default());
-            endpoint.replace_unread(row.reading.as_ref(), None);
+        if let Some(row) = row.filter(|_| self.counts) {
+            row.stop_counting(endpoints);
         }
     }
 
@@ -129,21 +127,17 @@ impl RemoteReplica {
             self.rows.resize_with(theirs + 1, || None);
         }
         if let Some(row) = self.rows.get_mut(theirs) {
-            let attempt = Attempt { at: now, failures: 0 };
-            let (tally, engine) = (Tally::default(), Load::default());
-            let index = index.ok_or(Garbled::TooMany)?;
-            let under_way = Tally::default();
             *row = Some(EndpointRow {
-                index,
+                index: index.ok_or(Garbled::TooMany)?,
                 ready,
-                tally,
-                under_way,
+                tally: Tally::default(),
+                under_way: Tally::default(),
                 reading: None,
                 cached: None,
                 outcomes: None,
                 is_new: true,
-                engine,
-                attempt,
+                engine: Load::default(),
+                attempt: Attempt { at: now, failures: 0 },
             });
         }
         Ok(())
@@ -237,6 +231,29 @@ impl RemoteReplica {
         Ok(())
     }
 
+    /// Learns how the requests of this replica went.
+    fn hear_outcomes(
+        &mut self,
+        outcomes: &Outcomes,
+        endpoints: &GossipedEndpoints,
+        now: Instant,
+    ) -> Result<(), Garbled> {
+        let Outcomes { place, failed, went_well, tried, gone } = outcomes;
+        if [failed, went_well, tried, gone].iter().any(|numbers| numbers.len() != place.len()) {
+            return Err(Garbled::Ragged);
+        }
+        let counts = failed.iter().zip(went_well).zip(tried.iter().zip(gone));
+        for (&theirs, ((&failed, &went_well), (&tried, &gone))) in place.iter().zip(counts) {
+            let row = self.row(theirs)?;
+            let counts = EventCounts { failed, went_well, tried, gone };
+            // What came before may have been heard already, in an earlier stream.
+            if let Some(before) = row.outcomes.replace(counts) {
+                hear(endpoints, row.index, counts.since(before), now);
+            }
+        }
+        Ok(())
+    }
+
     fn hear_adapters(
         &mut self,
         AdapterUses { place, name }: &AdapterUses,
@@ -295,26 +312,36 @@ impl RemoteReplica {
         Ok(received)
     }
 
-    /// Makes its tallies count from now on. `before` is its state from an earlier stream.
-    pub(super) fn join(&mut self, before: Option<&Self>, endpoints: &mut GossipedEndpoints) {
+    /// Makes its tallies count from now on, in place of those from its `earlier` stream.
+    pub(super) fn join(
+        &mut self,
+        earlier: Option<&Self>,
+        endpoints: &mut GossipedEndpoints,
+        now: Instant,
+    ) {
         self.counts = true;
-        let mut known: Vec<(usize, Tally)> = before
-            .iter()
-            .flat_map(|before| before.rows())
-            .map(|row| (row.index, row.tally))
-            .collect();
-        known.sort_unstable_by_key(|&(index, _)| index);
+        let known: BTreeMap<_, _> =
+            earlier.into_iter().flat_map(Self::rows).map(|row| (row.index, row)).collect();
+        // What happened between the last frame of that stream and the first of this one.
+        for row in self.rows() {
+            let before = known.get(&row.index).and_then(|known| known.outcomes);
+            if let Some((counts, before)) = row.outcomes.zip(before) {
+                hear(endpoints, row.index, counts.since(before), now);
+            }
+        }
+        if let Some(earlier) = earlier {
+            earlier.leave(endpoints);
+        }
         for row in self.rows() {
             let Some(endpoint) = endpoints.get_mut(row.index) else { continue };
             endpoint.replace_under_way(Tally::default(), row.under_way);
             endpoint.replace_unread(None, row.reading.as_ref());
-            match known.binary_search_by_key(&row.index, |&(index, _)| index) {
-                Ok(at) => {
-                    let before = known.get(at).map_or(Tally::default(), |&(_, tally)| tally);
-                    endpoint.others = endpoint.others.plus(before);
-                    endpoint.count_remote(row.tally.minus(before));
+            match known.get(&row.index) {
+                Some(before) => {
+                    endpoint.others = endpoint.others.plus(before.tally);
+                    endpoint.count_remote(row.tally.minus(before.tally));
                 }
-                Err(_) => endpoint.others = endpoint.others.plus(row.tally),
+                None => endpoint.others = endpoint.others.plus(row.tally),
             }
         }
     }
@@ -322,12 +349,25 @@ impl RemoteReplica {
     /// Stops counting its tallies. Its requests in flight stay in the projected loads until the next sample.
     pub(super) fn leave(&self, endpoints: &mut GossipedEndpoints) {
         for row in self.rows().filter(|_| self.counts) {
-            if let Some(endpoint) = endpoints.get_mut(row.index) {
-                endpoint.others = endpoint.others.minus(row.tally);
-                endpoint.replace_under_way(row.under_way, Tally::default());
-                endpoint.replace_unread(row.reading.as_ref(), None);
-            }
+            row.stop_counting(endpoints);
         }
+    }
+}
+
+impl EndpointRow {
+    fn stop_counting(&self, endpoints: &mut GossipedEndpoints) {
+        if let Some(endpoint) = endpoints.get_mut(self.index) {
+            endpoint.others = endpoint.others.minus(self.tally);
+            endpoint.replace_under_way(self.under_way, Tally::default());
+            endpoint.replace_unread(self.reading.as_ref(), None);
+        }
+    }
+}
+
+fn hear(endpoints: &GossipedEndpoints, index: usize, more: EventCounts, now: Instant) {
+    let listed = endpoints.get(index).and_then(|endpoint| endpoint.listed.as_ref());
+    if let Some(listed) = listed.filter(|_| more != EventCounts::default()) {
+        listed.endpoint.in_flight.health().hear(more, now, fastrand::u8(..));
     }
 }
 

@@ -15,20 +15,19 @@ use convoy_picking::{
 use convoy_proto::hot::HeaderList;
 use convoy_raft::identity::ReplicaName;
 use convoy_serving::published::PublishedView;
+use convoy_supervision::{ActorMetrics, Supervisor, SupervisorArguments, SupervisorMessage};
 use convoy_system::{clock, intake::Intake};
 use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use prometheus_client::registry::Registry;
 use prost::Message as _;
 use ractor::{Actor, ActorRef};
 use tokio::sync::{mpsc, watch};
 
 use self::world::{INTERVAL, World};
-use super::{
-    Cursor, GossipHandle, GossipIdentity, GossipMetrics, Mesh,
-    gossiper::{self, Gossiper},
-};
+use super::{Cursor, GossipHandle, GossipIdentity, GossiperParts, Mesh};
 use crate::links::{Gossip, PeerLife};
 
 mod world;
@@ -50,22 +49,21 @@ fn for_seeds(case: impl Fn(u64)) {
     }
 }
 
-/// Starts a gossiper, which publishes in `duty` what this replica scrapes.
+/// Starts a gossiper, which publishes in `duty` what this replica scrapes. Returns its parent.
 async fn gossiper(
     handle: &GossipHandle,
     duty: &watch::Sender<Arc<ScrapeDuty>>,
-) -> ActorRef<gossiper::Msg> {
-    let arguments = gossiper::Arguments {
+) -> ActorRef<SupervisorMessage> {
+    let parts = GossiperParts {
         pace: convoy_picking::endpoints::ScrapePace::new(INTERVAL, SECOND),
         handle: handle.clone(),
         view: PublishedView::new(),
         book: Intake::new(1),
         duty: duty.clone(),
-        metrics: GossipMetrics::default(),
     };
-    let (gossiper, _) = Actor::spawn(None, Gossiper, arguments).await.unwrap();
-    handle.rewire(&gossiper);
-    gossiper
+    let children = vec![parts.child(&mut Registry::default())];
+    let started = SupervisorArguments { children, metrics: ActorMetrics::default() };
+    Actor::spawn(None, Supervisor, started).await.unwrap().0
 }
 
 /// A stream of frames from another replica, and its sender.

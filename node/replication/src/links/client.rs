@@ -28,7 +28,7 @@ use super::{
     CONNECTION_WINDOW_BYTES, LinkTiming, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES,
     greeting::to_bytes,
     hints::HintQueue,
-    metrics::{Bytes as Counted, LinkMetrics, MessageClass},
+    metrics::{LinkMetrics, MessageClass, TrafficBytes},
     socket::PeerSocket,
 };
 
@@ -158,7 +158,7 @@ impl LinkClient {
 
 fn outgoing(
     frames: impl FrameStream<Item = Bytes> + Send + 'static,
-    counted: Counted,
+    counted: TrafficBytes,
 ) -> impl FrameStream<Item = Message> + Send + 'static {
     let fits = |frame: &Bytes| {
         let (bytes, fits) = (frame.len(), frame.len() <= FRAME_BYTES_MAX);

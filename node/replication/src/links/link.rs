@@ -1,32 +1,35 @@
-//! A link: keeps a connection to one address, and reconnects when it breaks.
+//! The links to other replicas. Each keeps a connection to one address, and reconnects when it breaks. Their parent runs
+//! one for every address that is in use.
 //!
-//! Owns: the connection.
-//! Receives: nothing.
-//! Publishes: the state of the connection, in the link's handle.
-//! Restarts: without state; calls fail until it has connected.
+//! Owns: the links, by address, and their connections.
+//! Receives: requests for links to further addresses; the ends of links; restarts that are due.
+//! Publishes: the state of each connection, in the link's handle.
+//! Restarts: from the link table; calls fail until a link has connected. A link that keeps failing is restarted less and
+//! less often; it never ends its parent.
 
 use std::{future::pending, io::ErrorKind, mem, sync::Arc, time::Duration};
 
 use convoy_credentials::Trust;
-use convoy_raft::{identity::ClusterId, transport::LinkError};
-use convoy_system::{chain as causes, clock};
+use convoy_raft::{identity::ClusterId, peers::Address, transport::LinkError};
+use convoy_supervision::{ActorMetrics, ChildSpec, Children, Policy};
+use convoy_system::{chain as causes, clock, intake::Admitted};
 use futures_util::{
     FutureExt,
     future::{BoxFuture, join},
 };
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
 
 use super::{
-    SharedLinks,
-    checks::{Checks, Renewals},
+    Gossip, PeerLife, SharedLinks,
+    certificates::{Checks, Renewals},
     client::{ConnectionTask, LinkClient},
-    gossip::{GOSSIP_RETRY_INTERVAL, Gossip, PeerLife},
     greeting::GreetedPeer,
     hints::HintQueue,
-    link_table::{LinkHandle, LinkPhase},
+    link_table::{LinkHandle, LinkPhase, LinkRequest},
     metrics::LinkMetrics,
     socket::{self, CertificateChain, GreetedConnection, HandshakeError},
 };
@@ -37,31 +40,99 @@ const HINT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long calls on a replaced connection may still be answered.
 const RETIRING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a link starts with.
-#[derive(Clone)]
-pub(super) struct Arguments {
-    pub(super) shared: Arc<SharedLinks>,
-    pub(super) handle: Arc<LinkHandle>,
+/// Before gossip is sent again to a replica that ended the stream: it may not support gossip, or be starting.
+const GOSSIP_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Between two checks for addresses that are no longer used.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The parent of the links.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PeerLinks;
+
+/// The messages of the parent of the links.
+#[derive(Debug)]
+pub(super) enum PeerLinksMessage {
+    Requested(Admitted<LinkRequest>),
+    Check,
+    /// The link to this address is due to start again.
+    RestartDue(Address),
 }
 
-/// Keeps a connection until it is aborted.
-pub(super) async fn keep(Arguments { shared, handle }: Arguments) {
-    let mut backoff = Backoff::new(shared.timing.backoff_min, shared.timing.backoff_max);
-    let reporter = LinkReporter { shared: &shared, handle: &handle };
-    loop {
-        match open(&shared, &handle).await {
-            Ok(connection) => {
-                let connected_at = clock::now();
-                let why = reporter.hold(connection).await;
-                reporter.down(&why);
-                backoff.held(clock::now().saturating_duration_since(connected_at));
+impl From<Admitted<LinkRequest>> for PeerLinksMessage {
+    fn from(request: Admitted<LinkRequest>) -> Self {
+        Self::Requested(request)
+    }
+}
+
+/// The links.
+pub(super) struct PeerLinksState {
+    shared: Arc<SharedLinks>,
+    links: Children<Address, PeerLinksMessage>,
+}
+
+impl Actor for PeerLinks {
+    type Msg = PeerLinksMessage;
+    type State = PeerLinksState;
+    type Arguments = (Arc<SharedLinks>, ActorMetrics);
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<PeerLinksMessage>,
+        (shared, supervision): (Arc<SharedLinks>, ActorMetrics),
+    ) -> Result<PeerLinksState, ActorProcessingErr> {
+        myself.send_interval(CHECK_INTERVAL, || PeerLinksMessage::Check);
+        let mut state = PeerLinksState {
+            shared,
+            links: Children::new(myself, PeerLinksMessage::RestartDue, supervision),
+        };
+        state.follow().await?;
+        Ok(state)
+    }
+
+    async fn handle(
+        &self,
+        _myself: ActorRef<PeerLinksMessage>,
+        msg: PeerLinksMessage,
+        state: &mut PeerLinksState,
+    ) -> Result<(), ActorProcessingErr> {
+        match msg {
+            PeerLinksMessage::Requested(request) => {
+                // Frees its permit first: this check may miss an address that is added from here on.
+                drop(request);
+                state.follow().await
             }
-            Err(why) => reporter.down(&why),
+            PeerLinksMessage::Check => state.follow().await,
+            PeerLinksMessage::RestartDue(address) => Ok(state.links.restart(address).await?),
         }
-        tokio::select! {
-            () = sleep(backoff.next(fastrand::f64())) => {}
-            () = handle.retry_requested() => {}
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        _myself: ActorRef<PeerLinksMessage>,
+        event: SupervisionEvent,
+        state: &mut PeerLinksState,
+    ) -> Result<(), ActorProcessingErr> {
+        Ok(state.links.on_event(event)?)
+    }
+}
+
+impl PeerLinksState {
+    /// Runs a link for each address in use, and no other.
+    async fn follow(&mut self) -> Result<(), ActorProcessingErr> {
+        let in_use = self.shared.table.in_use(clock::now(), self.shared.timing.idle);
+        self.links.retain(|address| in_use.contains_key(address));
+        for (address, handle) in in_use {
+            if !self.links.contains(&address) {
+                let shared = Arc::clone(&self.shared);
+                let keep = move || {
+                    PeerLink { shared: Arc::clone(&shared), handle: Arc::clone(&handle) }.keep()
+                };
+                let link = ChildSpec::worker("peer-link", Policy::ONE_OF_MANY, keep);
+                self.links.start(address, link).await?;
+            }
         }
+        Ok(())
     }
 }
 
@@ -73,46 +144,68 @@ struct LinkConnection {
     driver: ConnectionTask,
 }
 
-async fn open(shared: &SharedLinks, handle: &LinkHandle) -> Result<LinkConnection, LinkError> {
-    let to = handle.address.to_string();
-    let greeted = socket::call(shared, &handle.address).await;
-    let GreetedConnection { stream, peer, chain } = greeted.map_err(|error| match error {
-        HandshakeError::Refused(refusal) => {
-            shared.refused(clock::now(), &to, &refusal);
-            LinkError::Refused { to: to.clone(), why: refusal.text }
-        }
-        HandshakeError::Connect(error) if error.kind() == ErrorKind::ConnectionRefused => {
-            shared.metrics.failed.inc();
-            LinkError::Vacant { to: to.clone() }
-        }
-        error @ (HandshakeError::Connect(_)
-        | HandshakeError::Broken(_)
-        | HandshakeError::TimedOut(_)) => {
-            shared.metrics.failed.inc();
-            LinkError::Unreachable { to: to.clone(), why: causes(&error) }
-        }
-    })?;
-    let (timing, metrics) = (&shared.timing, shared.metrics.clone());
-    let shown = format!("{} at {to}", peer.name);
-    let opened = LinkClient::open(shown, stream, timing, metrics).await;
-    let (client, driver) =
-        opened.map_err(|error| LinkError::Unreachable { to, why: causes(&error) })?;
-    Ok(LinkConnection { peer, chain, client, driver })
+/// The link to one address. Dropping it marks it as down, however its task ends.
+struct PeerLink {
+    shared: Arc<SharedLinks>,
+    handle: Arc<LinkHandle>,
 }
 
-/// Publishes the state of the link. Dropping it marks the link as down, however the task ends.
-struct LinkReporter<'a> {
-    shared: &'a Arc<SharedLinks>,
-    handle: &'a Arc<LinkHandle>,
-}
+impl PeerLink {
+    /// Keeps a connection until it is aborted.
+    async fn keep(self) {
+        let mut backoff =
+            Backoff::new(self.shared.timing.backoff_min, self.shared.timing.backoff_max);
+        loop {
+            match self.open().await {
+                Ok(connection) => {
+                    let connected_at = clock::now();
+                    let why = self.hold(connection).await;
+                    self.down(&why);
+                    backoff.held(clock::now().saturating_duration_since(connected_at));
+                }
+                Err(why) => self.down(&why),
+            }
+            tokio::select! {
+                () = sleep(backoff.next(fastrand::f64())) => {}
+                () = self.handle.retry_requested() => {}
+            }
+        }
+    }
 
-impl LinkReporter<'_> {
+    async fn open(&self) -> Result<LinkConnection, LinkError> {
+        let Self { shared, handle } = self;
+        let to = handle.address.to_string();
+        let greeted = socket::call(shared, &handle.address).await;
+        let GreetedConnection { stream, peer, chain } = greeted.map_err(|error| match error {
+            HandshakeError::Refused(refusal) => {
+                shared.refused(&to, &refusal);
+                LinkError::Refused { to: to.clone(), why: refusal.text }
+            }
+            HandshakeError::Connect(error) if error.kind() == ErrorKind::ConnectionRefused => {
+                shared.metrics.failed.inc();
+                LinkError::Vacant { to: to.clone() }
+            }
+            error @ (HandshakeError::Connect(_)
+            | HandshakeError::Broken(_)
+            | HandshakeError::TimedOut(_)) => {
+                shared.metrics.failed.inc();
+                LinkError::Unreachable { to: to.clone(), why: causes(&error) }
+            }
+        })?;
+        let (timing, metrics) = (&shared.timing, shared.metrics.clone());
+        let shown = format!("{} at {to}", peer.name);
+        let opened = LinkClient::open(shown, stream, timing, metrics).await;
+        let (client, driver) =
+            opened.map_err(|error| LinkError::Unreachable { to, why: causes(&error) })?;
+        Ok(LinkConnection { peer, chain, client, driver })
+    }
+
     /// Uses a connection until it ends, and returns the reason. When the credentials change, or this replica joins a
     /// cluster that its greeting did not name, it opens another connection and then switches to that.
     async fn hold(&self, connection: LinkConnection) -> LinkError {
         let mut renewals = Renewals::of(&self.shared.security);
         let mut cluster = self.shared.cluster.subscribe();
-        let mut checks = Checks::new(self.shared, Trust::verify_called);
+        let mut checks = Checks::new(&self.shared, Trust::verify_called);
         let mut successor: Option<BoxFuture<'_, Result<LinkConnection, LinkError>>> = None;
         let mut retiring: Option<BoxFuture<'_, ()>> = None;
         let timing = &self.shared.timing;
@@ -124,13 +217,13 @@ impl LinkReporter<'_> {
                 () = &mut held.sending => {}
                 refusal = checks.failed(held.chain.as_ref()) => {
                     let to = self.handle.address.to_string();
-                    self.shared.refused(clock::now(), &to, &refusal);
+                    self.shared.refused(&to, &refusal);
                     return LinkError::Refused { to, why: refusal.text };
                 }
-                () = renewals.next() => successor = Some(Box::pin(open(self.shared, self.handle))),
+                () = renewals.next() => successor = Some(Box::pin(self.open())),
                 Ok(()) = cluster.changed() => {
                     if held.peer.cluster.is_none() {
-                        successor = Some(Box::pin(open(self.shared, self.handle)));
+                        successor = Some(Box::pin(self.open()));
                     }
                 }
                 opened = ready(&mut successor) => {
@@ -148,7 +241,7 @@ impl LinkReporter<'_> {
                             let wait = sleep(backoff.next(fastrand::f64()));
                             successor = Some(Box::pin(async move {
                                 wait.await;
-                                open(self.shared, self.handle).await
+                                self.open().await
                             }));
                         }
                     }
@@ -171,8 +264,8 @@ impl LinkReporter<'_> {
         }
         self.shared.table.select_hinted();
         let cluster = self.shared.cluster.subscribe();
-        let hints = (Arc::clone(&self.handle.hints), self.shared.metrics.clone());
-        let hinting = send_hints(client.clone(), cluster, hints);
+        let (queue, metrics) = (Arc::clone(&self.handle.hints), self.shared.metrics.clone());
+        let hinting = send_hints(client.clone(), cluster, queue, metrics);
         let to = PeerLife { name: peer.name.clone(), start: peer.start };
         // A replica may be connected to itself, and does not gossip then.
         let to_others = self.shared.gossip.get().filter(|_| peer.start != self.shared.me.start);
@@ -211,7 +304,7 @@ impl LinkReporter<'_> {
     }
 }
 
-impl Drop for LinkReporter<'_> {
+impl Drop for PeerLink {
     fn drop(&mut self) {
         self.down(&LinkError::Closed);
     }
@@ -232,7 +325,8 @@ struct EstablishedLink {
 async fn send_hints(
     client: LinkClient,
     mut cluster: watch::Receiver<Option<ClusterId>>,
-    (queue, metrics): (Arc<HintQueue>, LinkMetrics),
+    queue: Arc<HintQueue>,
+    metrics: LinkMetrics,
 ) {
     loop {
         // There are no hints before there is a cluster.

@@ -30,7 +30,7 @@ pub(super) struct LinkTable {
     requests: Intake<LinkRequest>,
 }
 
-/// Asks the parent of the links for those that the table has and that do not run yet.
+/// Asks the parent of the links to start those in the table that do not run yet.
 #[derive(Debug)]
 pub(super) struct LinkRequest;
 
@@ -110,7 +110,7 @@ impl LinkTable {
         all.clone()
     }
 
-    /// Has the link to `peer`, which has just connected to this replica, retry at once.
+    /// Tells the link to `peer` to retry at once: `peer` has just connected to this replica.
     pub(super) fn retry(&self, peer: &GreetedPeer) {
         if let Some(handle) = peer.advertised.as_ref().and_then(|at| self.lock().get(at).cloned()) {
             handle.retry.notify_one();

@@ -7,21 +7,33 @@
 
 use std::{
     collections::VecDeque,
+    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use convoy_system::clock;
+use convoy_credentials::Trust;
+use convoy_proto::replica::replica_server::ReplicaServer;
+use convoy_raft::transport::Caller;
+use convoy_system::chain as causes;
+use http::Request;
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::{
     net::{TcpListener, TcpStream},
     task::{AbortHandle, JoinSet},
 };
+use tonic::codegen::Service;
 
 use super::{
-    Receivers, SharedLinks,
-    inbound::{self, UnidentifiedCaller},
+    CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, PeerLife, Receivers, STREAM_WINDOW_BYTES, Security,
+    SharedLinks,
+    certificates::Checks,
+    greeting::GreetedPeer,
     refusal::{LinkRefusal, RefusalReason},
+    service::InboundService,
+    socket::{self, GreetedConnection, HandshakeError, PeerSocket},
 };
 
 /// Concurrent connections. Each replica has one, or two while it renews its certificate; broken ones may not have been
@@ -35,36 +47,24 @@ const UNIDENTIFIED_MAX: usize = 64;
 /// The delay after a failed `accept`, which mostly means that the process is out of file descriptors.
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What the listener starts with.
+/// Concurrent streams: one each for entries, a snapshot, proposals, hints and gossip, some that are ending, and calls,
+/// which are short.
+const STREAMS_MAX: u32 = 64;
+
+/// Size of a request's headers. Replicas send almost none.
+const HEADERS_BYTES_MAX: u32 = 16 * 1024;
+
+/// The port, and what its connections need.
 #[derive(Clone)]
-pub(super) struct Arguments {
-    pub(super) listener: Arc<TcpListener>,
+pub(super) struct PeerListener {
+    pub(super) port: Arc<TcpListener>,
     pub(super) shared: Arc<SharedLinks>,
     pub(super) receivers: Receivers,
 }
 
-/// Accepts connections until it is aborted.
-pub(super) async fn accept(arguments: Arguments) {
-    let (mut connections, mut unidentified) = (JoinSet::new(), VecDeque::new());
-    loop {
-        tokio::select! {
-            accepted = arguments.listener.accept() => match accepted {
-                Ok((socket, from)) => {
-                    arguments.serve((&mut connections, &mut unidentified), socket, from);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a replica's connection");
-                    tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await;
-                }
-            },
-            Some(ended) = connections.join_next() => {
-                if let Err(error) = ended && !error.is_cancelled() {
-                    tracing::error!(%error, "serving a replica's connection failed");
-                }
-            }
-        }
-    }
-}
+/// Held by a connection's task until the caller has been identified.
+#[derive(Debug)]
+struct UnidentifiedCaller;
 
 /// A connection whose caller may not have been identified yet.
 struct UnidentifiedConnection {
@@ -73,33 +73,136 @@ struct UnidentifiedConnection {
     caller: Weak<UnidentifiedCaller>,
 }
 
-impl Arguments {
-    fn serve(
+impl PeerListener {
+    /// Accepts connections until it is aborted.
+    pub(super) async fn run(self) {
+        let (mut connections, mut unidentified) = (JoinSet::new(), VecDeque::new());
+        loop {
+            tokio::select! {
+                accepted = self.port.accept() => match accepted {
+                    Ok((socket, from)) => self.admit(&mut connections, &mut unidentified, socket, from),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept a replica's connection");
+                        tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await;
+                    }
+                },
+                Some(ended) = connections.join_next() => {
+                    if let Err(error) = ended && !error.is_cancelled() {
+                        tracing::error!(%error, "serving a replica's connection failed");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts the task of a connection, if there is room for it.
+    fn admit(
         &self,
-        (connections, unidentified): (&mut JoinSet<()>, &mut VecDeque<UnidentifiedConnection>),
+        connections: &mut JoinSet<()>,
+        unidentified: &mut VecDeque<UnidentifiedConnection>,
         socket: TcpStream,
         from: SocketAddr,
     ) {
+        let text = "more connections are open than the replicas of one cluster need";
+        let too_many = |from| self.refused(from, &LinkRefusal::ours(RefusalReason::TooMany, text));
         unidentified.retain(|connection| connection.caller.strong_count() != 0);
         if UNIDENTIFIED_MAX <= unidentified.len()
             && let Some(oldest) = unidentified.pop_front()
         {
-            self.refused(oldest.from);
+            too_many(oldest.from);
             oldest.serving.abort();
         }
         if CONNECTIONS_MAX <= connections.len() {
-            return self.refused(from);
+            return too_many(from);
         }
-        let (shared, receivers) = (Arc::clone(&self.shared), self.receivers.clone());
         let caller = Arc::new(UnidentifiedCaller);
         let weak = Arc::downgrade(&caller);
-        let serving = connections.spawn(inbound::serve(shared, receivers, socket, (from, caller)));
+        let serving = connections.spawn(self.clone().serve(socket, from, caller));
         unidentified.push_back(UnidentifiedConnection { from, serving, caller: weak });
     }
 
-    fn refused(&self, from: SocketAddr) {
-        let text = "more connections are open than the replicas of one cluster need";
-        let refusal = LinkRefusal::ours(RefusalReason::TooMany, text);
-        self.shared.refused(clock::now(), &from.ip().to_string(), &refusal);
+    /// Serves a connection until it ends.
+    async fn serve(
+        self,
+        socket: TcpStream,
+        from: SocketAddr,
+        unidentified: Arc<UnidentifiedCaller>,
+    ) {
+        let shared = &*self.shared;
+        if let Err(error) = socket.set_nodelay(true) {
+            tracing::debug!(%from, %error, "a connection closed before it was served");
+            return;
+        }
+        let GreetedConnection { stream, peer, chain } = match socket::answer(shared, socket).await {
+            Ok(greeted) => greeted,
+            Err(HandshakeError::Refused(refusal)) => {
+                return self.refused(from, &refusal);
+            }
+            Err(error) => {
+                // A port probe, most often.
+                tracing::debug!(%from, error = causes(&error), "a connection was not from a replica");
+                return;
+            }
+        };
+        drop(unidentified);
+        shared.table.retry(&peer);
+        shared.metrics.connections.inc();
+        shared.metrics.accepted.inc();
+        let _counted = InboundCount(shared);
+        let mut checks = Checks::new(shared, Trust::verify_caller);
+        tokio::select! {
+            ended = self.requests(stream, &peer) => {
+                let ended = ended.map_err(|error| causes(&error));
+                tracing::debug!(replica = peer.name.as_str(), %from, ?ended, "connection from a replica ended");
+            }
+            refusal = checks.failed(chain.as_ref()) => self.refused(from, &refusal),
+        }
+    }
+
+    async fn requests(&self, stream: Box<dyn PeerSocket>, peer: &GreetedPeer) -> hyper::Result<()> {
+        let shared = &self.shared;
+        let proved = matches!(shared.security, Security::Mutual(_));
+        let service = InboundService {
+            from: PeerLife { name: peer.name.clone(), start: peer.start },
+            caller: Caller { name: proved.then(|| peer.name.clone()) },
+            cluster: shared.cluster.subscribe(),
+            receivers: self.receivers.clone(),
+            gossip: shared.gossip.get().cloned(),
+            metrics: shared.metrics.clone(),
+        };
+        let server = ReplicaServer::new(service)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let service = service_fn(move |request: Request<Incoming>| {
+            let mut server = server.clone();
+            async move {
+                Ok::<_, Infallible>(
+                    server.call(request).await.unwrap_or_else(|never| match never {}),
+                )
+            }
+        });
+        http2::Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(HEADERS_BYTES_MAX)
+            .keep_alive_interval(shared.timing.keepalive_interval)
+            .keep_alive_timeout(shared.timing.keepalive_timeout)
+            .serve_connection(TokioIo::new(stream), service)
+            .await
+    }
+
+    fn refused(&self, from: SocketAddr, refusal: &LinkRefusal) {
+        self.shared.refused(&from.ip().to_string(), refusal);
+    }
+}
+
+/// Counts a connection for as long as it lasts.
+struct InboundCount<'a>(&'a SharedLinks);
+
+impl Drop for InboundCount<'_> {
+    fn drop(&mut self) {
+        self.0.metrics.accepted.dec();
     }
 }

@@ -2,7 +2,6 @@
 
 use convoy_raft::transport::Lane;
 use prometheus_client::{
-    encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
@@ -20,13 +19,13 @@ pub struct LinkMetrics {
     pub(super) connections: Counter,
     /// Attempts to connect that failed without a refusal.
     pub(super) failed: Counter,
-    refusals: Family<RefusalLabels, Counter>,
-    hints: Family<ConnectionLabels, Counter>,
+    refusals: CountersBy<2>,
+    hints: CountersBy<1>,
     pub(super) hints_sent: Counter,
     pub(super) hints_received: Counter,
     /// Batches that were not sent: the peer was too slow, or not connected.
     pub(super) hints_dropped: Counter,
-    bytes: Family<ByTraffic, Counter>,
+    bytes: CountersBy<2>,
 }
 
 /// The kinds of traffic.
@@ -40,32 +39,18 @@ pub(super) enum MessageClass {
 
 /// Counts the bytes of one kind of traffic, without a lookup per message.
 #[derive(Clone, Debug)]
-pub(super) struct Bytes {
+pub(super) struct TrafficBytes {
     sent: Counter,
     received: Counter,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct RefusalLabels {
-    by: &'static str,
-    reason: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ConnectionLabels {
-    outcome: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByTraffic {
-    traffic: &'static str,
-    direction: &'static str,
-}
+/// Counters by `N` labels, each a name and a value.
+type CountersBy<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
 
 impl Default for LinkMetrics {
     fn default() -> Self {
-        let hints = Family::<ConnectionLabels, Counter>::default();
-        let of = |outcome| hints.get_or_create_owned(&ConnectionLabels { outcome });
+        let hints = CountersBy::<1>::default();
+        let of = |outcome| hints.get_or_create_owned(&[("outcome", outcome)]);
         Self {
             up: Gauge::default(),
             accepted: Gauge::default(),
@@ -86,69 +71,47 @@ impl LinkMetrics {
         // Counters start at 0: an increase from an absent series is not seen.
         for by in [ConnectionSide::This, ConnectionSide::Other] {
             for reason in RefusalReason::ALL {
-                drop(self.refusals.get_or_create(&RefusalLabels::new(by, reason)));
+                drop(self.refusals.get_or_create(&refusal_labels(by, reason)));
             }
         }
         for traffic in MessageClass::ALL {
             drop(self.bytes(traffic));
         }
-        registry.register(
-            "convoy_replica_links",
-            "Connections from this replica to others that are up",
-            self.up.clone(),
-        );
-        registry.register(
-            "convoy_replica_links_accepted",
-            "Connections from other replicas to this one that are up",
-            self.accepted.clone(),
-        );
-        registry.register(
-            "convoy_replica_connections",
-            "Connections from other replicas to this one since the start",
-            self.connections.clone(),
-        );
-        registry.register(
-            "convoy_replica_link_failures",
-            "Attempts to reach another replica that failed, refusals not counted",
-            self.failed.clone(),
-        );
-        registry.register(
-            "convoy_replica_refusals",
-            "Connections between replicas that one side refused, by that side and its reason",
-            self.refusals.clone(),
-        );
-        registry.register(
-            "convoy_replica_hints",
-            "Batches of recent prompts between replicas, by outcome",
-            self.hints.clone(),
-        );
-        registry.register(
-            "convoy_replica_bytes",
-            "Bytes of messages between replicas, by purpose and direction",
-            self.bytes.clone(),
-        );
+        let help = "Connections from this replica to others that are up";
+        registry.register("convoy_replica_links", help, self.up.clone());
+        let help = "Connections from other replicas to this one that are up";
+        registry.register("convoy_replica_links_accepted", help, self.accepted.clone());
+        let help = "Connections from other replicas to this one since the start";
+        registry.register("convoy_replica_connections", help, self.connections.clone());
+        let help = "Attempts to reach another replica that failed, refusals not counted";
+        registry.register("convoy_replica_link_failures", help, self.failed.clone());
+        let help =
+            "Connections between replicas that one side refused, by that side and its reason";
+        registry.register("convoy_replica_refusals", help, self.refusals.clone());
+        let help = "Batches of recent prompts between replicas, by outcome";
+        registry.register("convoy_replica_hints", help, self.hints.clone());
+        let help = "Bytes of messages between replicas, by purpose and direction";
+        registry.register("convoy_replica_bytes", help, self.bytes.clone());
     }
 
     pub(super) fn refused(&self, by: ConnectionSide, reason: RefusalReason) {
-        self.refusals.get_or_create(&RefusalLabels::new(by, reason)).inc();
+        self.refusals.get_or_create(&refusal_labels(by, reason)).inc();
     }
 
     /// How often `by` refused for `reason`.
     pub fn refusals(&self, by: ConnectionSide, reason: RefusalReason) -> u64 {
-        self.refusals.get(&RefusalLabels::new(by, reason)).map_or(0, |counter| counter.get())
+        self.refusals.get(&refusal_labels(by, reason)).map_or(0, |counter| counter.get())
     }
 
-    pub(super) fn bytes(&self, traffic: MessageClass) -> Bytes {
-        let traffic = traffic.label();
-        let of = |direction| self.bytes.get_or_create_owned(&ByTraffic { traffic, direction });
-        Bytes { sent: of("sent"), received: of("received") }
+    pub(super) fn bytes(&self, traffic: MessageClass) -> TrafficBytes {
+        let traffic = ("traffic", traffic.label());
+        let of = |direction| self.bytes.get_or_create_owned(&[traffic, ("direction", direction)]);
+        TrafficBytes { sent: of("sent"), received: of("received") }
     }
 }
 
-impl RefusalLabels {
-    fn new(by: ConnectionSide, reason: RefusalReason) -> Self {
-        Self { by: by.label(), reason: reason.label() }
-    }
+fn refusal_labels(by: ConnectionSide, reason: RefusalReason) -> [(&'static str, &'static str); 2] {
+    [("by", by.label()), ("reason", reason.label())]
 }
 
 impl MessageClass {
@@ -173,7 +136,7 @@ impl MessageClass {
     }
 }
 
-impl Bytes {
+impl TrafficBytes {
     pub(super) fn sent(&self, bytes: usize) {
         self.sent.inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
     }

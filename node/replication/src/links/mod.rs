@@ -13,37 +13,27 @@
 
 mod link_table;
 
-mod peer_links;
-
 mod link;
 
 mod client;
 
 mod hints;
 
-mod gossip;
-
 mod listener;
 
-mod inbound;
-
-mod inbound_service;
+mod service;
 
 mod socket;
 
 mod greeting;
 
-mod checks;
-
-mod renewal;
+mod certificates;
 
 mod refusal;
 
 mod refusal_log;
 
 mod metrics;
-
-mod dns;
 
 use std::{
     fmt,
@@ -58,22 +48,20 @@ use convoy_raft::{
     peers::Address,
     transport::{Destination, FRAME_BYTES_MAX, Frames, Lane, LinkError, ServePeers, Transport},
 };
-use convoy_supervision::rewire;
+use convoy_supervision::{ActorMetrics, ChildSpec, Policy, rewire};
 use convoy_system::clock;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use rustls_pki_types::UnixTime;
 use tokio::{net::TcpListener, sync::watch};
 
+use self::{
+    link::PeerLinks, link_table::LinkTable, listener::PeerListener, refusal_log::LinkRefusalLog,
+};
+
 pub use self::{
-    dns::Dns,
-    gossip::{Gossip, PeerLife},
-    inbound_service::Hear,
     metrics::LinkMetrics,
     refusal::{ConnectionSide, LinkRefusal, RefusalReason},
 };
-use convoy_supervision::{ChildSpec, Policy};
-
-use self::{link_table::LinkTable, refusal_log::LinkRefusalLog};
 
 /// The longest message, with gRPC's framing.
 const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX + 16;
@@ -163,6 +151,36 @@ pub trait ReplicaNetwork: Transport {
     fn refusals(&self, now: Instant) -> Vec<(String, String)>;
 }
 
+/// One life of another replica.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PeerLife {
+    pub name: ReplicaName,
+    /// Drawn at random when its process started.
+    pub start: u64,
+}
+
+/// Makes the frames for other replicas, and takes theirs.
+pub trait Gossip: Send + Sync + 'static {
+    /// The frames for `to`, beginning with the whole state. The next frame is taken when the last one has been sent, so a
+    /// slow connection gets fewer frames, and misses nothing.
+    fn frames_for(&self, to: PeerLife) -> BoxStream<'static, Bytes>;
+
+    /// Takes the frames of `from`. When it returns, the peer begins again with its whole state.
+    fn receive(&self, from: PeerLife, frames: BoxStream<'static, Bytes>) -> BoxFuture<'static, ()>;
+
+    /// Hints are about to be sent. A frame should wait for them: see [`Self::send_with_hints`].
+    fn expect_hints(&self);
+
+    /// Hints are sent now, and a frame can share their TLS record. It should also not precede them: a replica that learns
+    /// of a request before its prompt sees a busy endpoint, and not one that holds the prompt.
+    fn send_with_hints(&self);
+}
+
+/// Takes the hints of other replicas. It must not wait.
+pub trait Hear: Send + Sync + 'static {
+    fn hear(&self, from: &ReplicaName, batch: Bytes);
+}
+
 /// Sends to the other replicas. Clones share the links.
 #[derive(Clone)]
 pub struct ReplicaLinks {
@@ -206,7 +224,7 @@ impl ReplicaLinks {
     ) -> Self {
         let shared = SharedLinks {
             table: LinkTable::new(me.start),
-            refusals: LinkRefusalLog::new(metrics.clone()),
+            refusals: LinkRefusalLog::default(),
             cluster: watch::Sender::new(None),
             gossip: OnceLock::new(),
             me,
@@ -222,39 +240,28 @@ impl ReplicaLinks {
         &self,
         listener: TcpListener,
         receivers: Receivers,
-        supervision: convoy_supervision::ActorMetrics,
+        supervision: ActorMetrics,
     ) -> Vec<ChildSpec> {
         let mut children = Vec::new();
         if let Security::Mutual(credentials) = &self.shared.security {
             let credentials = Arc::clone(credentials);
-            let (name, policy) = ("cluster-credentials", Policy::ESSENTIAL);
-            children.push(ChildSpec::actor(
-                name,
-                policy,
-                renewal::CredentialsRenewal,
-                credentials,
-                |_| {},
-            ));
+            let renew = move || certificates::renew(Arc::clone(&credentials));
+            children.push(ChildSpec::worker("cluster-credentials", Policy::ESSENTIAL, renew));
         }
-        let accepting =
-            listener::Arguments { listener: Arc::new(listener), shared: self.shared(), receivers };
-        let accept = move || listener::accept(accepting.clone());
+        let (shared, port) = (Arc::clone(&self.shared), Arc::new(listener));
+        let listener = PeerListener { port, shared, receivers };
+        let accept = move || listener.clone().run();
         children.push(ChildSpec::worker("peer-listener", Policy::ESSENTIAL, accept));
-        let (name, policy) = ("peer-links", Policy::ESSENTIAL);
-        let arguments = peer_links::Arguments { shared: self.shared(), supervision };
-        let requests = self.shared.table.requests();
-        let wire = move |links| rewire(&requests, links);
-        children.push(ChildSpec::actor(name, policy, peer_links::PeerLinks, arguments, wire));
+        let (links, requests) =
+            ((Arc::clone(&self.shared), supervision), self.shared.table.requests());
+        let wire = move |parent| rewire(&requests, parent);
+        children.push(ChildSpec::actor("peer-links", Policy::ESSENTIAL, PeerLinks, links, wire));
         children
     }
 
     /// The current links.
     pub fn view(&self) -> Vec<LinkView> {
         self.shared.table.view()
-    }
-
-    fn shared(&self) -> Arc<SharedLinks> {
-        Arc::clone(&self.shared)
     }
 }
 
@@ -355,8 +362,9 @@ pub fn unix_time() -> UnixTime {
 
 impl SharedLinks {
     /// Counts and logs a refusal by or of `peer`.
-    fn refused(&self, now: Instant, peer: &str, refusal: &LinkRefusal) {
-        self.refusals.note(now, peer, refusal);
+    fn refused(&self, peer: &str, refusal: &LinkRefusal) {
+        self.metrics.refused(refusal.by, refusal.reason);
+        self.refusals.note(clock::now(), peer, refusal);
     }
 }
 

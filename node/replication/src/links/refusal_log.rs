@@ -1,4 +1,4 @@
-//! Counts refused connections, logs each kind of refusal once in a while, and knows those that last.
+//! Logs each kind of refused connection once in a while, and knows the refusals that last.
 
 use std::{
     collections::BTreeMap,
@@ -8,10 +8,7 @@ use std::{
 
 use convoy_system::repeated_lines::RepeatedLines;
 
-use super::{
-    metrics::LinkMetrics,
-    refusal::{ConnectionSide, LinkRefusal, RefusalReason},
-};
+use super::refusal::{ConnectionSide, LinkRefusal, RefusalReason};
 
 /// A refusal that was not repeated for so long is over: replicas try again every second.
 const LASTING_MAX: Duration = Duration::from_secs(10);
@@ -21,12 +18,9 @@ const KNOWN_MAX: usize = 64;
 
 type RefusalKey = (String, ConnectionSide, RefusalReason);
 
-/// Counts and logs refusals.
-#[derive(Debug)]
-pub(super) struct LinkRefusalLog {
-    metrics: LinkMetrics,
-    noted: Mutex<NotedRefusals>,
-}
+/// Logs refusals.
+#[derive(Debug, Default)]
+pub(super) struct LinkRefusalLog(Mutex<NotedRefusals>);
 
 #[derive(Debug, Default)]
 struct NotedRefusals {
@@ -36,15 +30,10 @@ struct NotedRefusals {
 }
 
 impl LinkRefusalLog {
-    pub(super) fn new(metrics: LinkMetrics) -> Self {
-        Self { metrics, noted: Mutex::default() }
-    }
-
     /// Records a refusal of or by `peer`, which is named the same way each time.
     pub(super) fn note(&self, now: Instant, peer: &str, refusal: &LinkRefusal) {
         let LinkRefusal { by, reason, text } = refusal;
-        self.metrics.refused(*by, *reason);
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (peer.to_owned(), *by, *reason);
         noted.forget_old(now);
         if noted.lasting.len() < KNOWN_MAX || noted.lasting.contains_key(&key) {
@@ -64,7 +53,7 @@ impl LinkRefusalLog {
 
     /// The refusals that last, each as the address of the other side and the reason.
     pub(super) fn lasting(&self, now: Instant) -> Vec<(String, String)> {
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         noted.forget_old(now);
         let all = noted.lasting.iter();
         all.map(|((peer, ..), (_, text))| (peer.clone(), text.clone())).collect()
@@ -85,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_refusal_lasts_while_it_is_repeated() {
-        let (log, start) = (LinkRefusalLog::new(LinkMetrics::default()), clock::now());
+        let (log, start) = (LinkRefusalLog::default(), clock::now());
         let text = "its certificate has expired".to_owned();
         let by = ConnectionSide::This;
         let refusal = LinkRefusal { by, reason: RefusalReason::Expired, text: text.clone() };

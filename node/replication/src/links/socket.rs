@@ -1,6 +1,6 @@
 //! Opens connections between replicas: TCP, TLS and the greeting.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use convoy_raft::peers::Address;
 use rustls::ServerConfig;
@@ -44,7 +44,7 @@ pub(super) enum HandshakeError {
     #[error(transparent)]
     Refused(#[from] LinkRefusal),
     #[error("it took longer than {0:?}")]
-    TimedOut(std::time::Duration),
+    TimedOut(Duration),
 }
 
 /// Bytes that are read and discarded after a refusal, so that a reset does not overtake it.
@@ -56,11 +56,8 @@ pub(super) async fn call(
     address: &Address,
 ) -> Result<GreetedConnection, HandshakeError> {
     let connecting = TcpStream::connect((address.host(), address.port()));
-    let connect_timeout = shared.timing.connect;
-    let socket = timeout(connect_timeout, connecting)
-        .await
-        .map_err(|_| HandshakeError::TimedOut(connect_timeout))?
-        .map_err(HandshakeError::Connect)?;
+    let socket =
+        within(shared.timing.connect, connecting).await?.map_err(HandshakeError::Connect)?;
     let greeting = async {
         socket.set_nodelay(true).map_err(HandshakeError::Connect)?;
         let (mut stream, chain): (Box<dyn PeerSocket>, _) = match &shared.security {
@@ -76,9 +73,7 @@ pub(super) async fn call(
         let peer = greeting::call(&mut stream, &check(shared, chain.as_ref())).await;
         finish(stream, chain, peer).await
     };
-    let greeting_timeout = shared.timing.greeting;
-    let greeted = timeout(greeting_timeout, greeting).await;
-    greeted.map_err(|_| HandshakeError::TimedOut(greeting_timeout))?
+    within(shared.timing.greeting, greeting).await?
 }
 
 /// Accepts a connection.
@@ -94,9 +89,11 @@ pub(super) async fn answer(
         let peer = greeting::answer(&mut stream, &check(shared, chain.as_ref())).await;
         finish(stream, chain, peer).await
     };
-    let greeting_timeout = shared.timing.greeting;
-    let greeted = timeout(greeting_timeout, greeting).await;
-    greeted.map_err(|_| HandshakeError::TimedOut(greeting_timeout))?
+    within(shared.timing.greeting, greeting).await?
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, HandshakeError> {
+    timeout(limit, work).await.map_err(|_| HandshakeError::TimedOut(limit))
 }
 
 async fn accept(

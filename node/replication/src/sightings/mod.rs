@@ -5,31 +5,126 @@
 
 mod overlay;
 
-pub use overlay::{Msg, OverlayKeeper};
-
 mod proposer;
-
-mod arguments;
-
-pub use arguments::Arguments;
-
-mod proposals;
 
 mod hints;
 
-mod ledger;
+use std::sync::Arc;
 
-mod slots;
-
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use convoy_picking::settings::PrefixSettings;
+use convoy_prefix_index::HashParams;
+use convoy_raft::{
+    identity::ReplicaName,
+    machine::{ApplyNotice, IndexedEndpoints, ItemOutcome},
+};
+use convoy_serving::{
+    metrics::PickMetrics,
+    prefix::{IndexSource, PrefixMetrics, Prefixes, SightingLimits},
+    published::PublishedView,
+};
 use convoy_supervision::{ChildSpec, Policy};
+use convoy_system::intake::Intake;
+use prometheus_client::registry::Registry;
+
+use self::proposer::Returns;
+use crate::{
+    cluster::{ReplicatedLog, Subscribers},
+    links::Hear,
+};
 
 /// How often a sighting is offered that an index refuses for the time being. Each time evicts some thousand
 /// blocks of an endpoint whose capacity shrank.
 const OFFERS_MAX: u8 = 64;
 
-impl Arguments {
+/// Batches of hints that wait for the overlay. Each link has a bound of its own before this.
+const HINTS_WAITING_MAX: usize = 1024;
+
+/// What the overlay and the proposer start with, and how the log and other replicas reach them.
+#[derive(Clone, Debug)]
+pub struct SightingRoads {
+    prefixes: Prefixes,
+    log: ReplicatedLog,
+    /// The log's index, which the overlay publishes for the proposer.
+    replicated: Arc<ArcSwapOption<ReplicatedIndex>>,
+    view: PublishedView,
+    /// (block, endpoint) pairs that the overlay may hold.
+    memberships_max: u64,
+    hints: Intake<Bytes>,
+    returns: Returns,
+    metrics: PrefixMetrics,
+}
+
+/// The log's index.
+#[derive(Clone, Debug)]
+struct ReplicatedIndex {
+    source: IndexSource,
+    /// The log's own names of endpoints.
+    endpoints: Arc<IndexedEndpoints>,
+    /// The number of the naming that its blocks have.
+    naming: u32,
+}
+
+impl SightingRoads {
+    /// Blocks are named by `params` until the log has others.
+    pub fn new(
+        params: HashParams,
+        settings: PrefixSettings,
+        limits: SightingLimits,
+        view: PublishedView,
+        log: ReplicatedLog,
+        registry: &mut Registry,
+        picks: PickMetrics,
+    ) -> Self {
+        let metrics = PrefixMetrics::register(registry, picks);
+        let lengths = view.token_lengths().clone();
+        Self {
+            prefixes: Prefixes::new(params, settings, limits, metrics.clone(), lengths),
+            log,
+            replicated: Arc::default(),
+            view,
+            memberships_max: limits.memberships_max,
+            hints: Intake::new(HINTS_WAITING_MAX),
+            returns: Returns::new(),
+            metrics,
+        }
+    }
+
     /// The actors of the prefix index, in the order of their start.
     pub fn children(self, policy: Policy) -> Vec<ChildSpec> {
         vec![proposer::child(self.clone(), policy), overlay::child(self, policy)]
+    }
+
+    /// The prefix index, for picks.
+    pub fn prefixes(&self) -> Prefixes {
+        self.prefixes.clone()
+    }
+
+    /// The receivers of the log's outcomes and of other replicas' hints.
+    pub fn subscribers(&self) -> Subscribers {
+        let (returns, metrics) = (self.returns.clone(), self.metrics.clone());
+        let log = move |notice: ApplyNotice<'_>| {
+            if let ApplyNotice::Applied(applied) = notice {
+                for outcome in &applied.outcomes {
+                    match outcome {
+                        ItemOutcome::Sighted { outcome, .. }
+                        | ItemOutcome::Endpoint { outcome, .. } => metrics.applied(outcome),
+                        ItemOutcome::Cluster(_) => {}
+                    }
+                }
+            }
+            returns.on_notice(notice);
+        };
+        Subscribers { log: Arc::new(log), hints: Arc::new(self.hints.clone()) }
+    }
+}
+
+impl Hear for Intake<Bytes> {
+    fn hear(&self, from: &ReplicaName, batch: Bytes) {
+        if self.offer(batch).is_err() {
+            // The log brings the same sightings later.
+            tracing::trace!(%from, "hints were dropped");
+        }
     }
 }

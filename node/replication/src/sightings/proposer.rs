@@ -10,22 +10,25 @@
 mod queue;
 
 use std::{
-    sync::Arc,
+    pin::pin,
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
-use convoy_prefix_index::Stamp;
-use convoy_raft::{batch::Batch, cluster::RoleView, identity::Generation};
+use convoy_prefix_index::{Origin, Stamp};
+use convoy_raft::{
+    batch::Item,
+    cluster::RoleView,
+    identity::Generation,
+    machine::{Applied, ApplyNotice, ItemOutcome},
+};
 use convoy_serving::prefix::Sighting;
-use convoy_supervision::{ChildSpec, OwnedTask, Policy, rewire};
-use convoy_system::{clock, intake::Admitted};
+use convoy_supervision::{ChildSpec, Inbox, Policy, inbox};
+use convoy_system::{clock, intake::Intake};
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::sync::mpsc;
+use tokio::time::sleep;
 
-use self::queue::{LogView, ProposedSequences, Queue};
-use super::{arguments::Arguments, proposals::Returned};
+use self::queue::{LogView, OwnOutcomes, ProposedSequences, Queue};
+use super::SightingRoads;
 
 /// Between two proposals after one that failed, and while sightings wait for their endpoint to join.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,193 +40,160 @@ const REMOTE_PROPOSAL_DELAY: Duration = Duration::from_millis(500);
 /// Proposals in flight at once.
 const PROPOSALS_IN_FLIGHT_MAX: usize = 8;
 
-/// The actor.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Proposer;
+/// Entries whose outcomes wait for the proposer.
+const RETURNS_WAITING_MAX: usize = 1024;
 
-#[derive(Debug)]
-pub(super) enum Msg {
-    Sighted(Admitted<Sighting>),
-    /// The log has applied an entry.
-    Returned(Admitted<Returned>),
-    /// A proposal was written to the log if true; if false, it may not have been.
-    Proposed(ProposedSequences, bool),
-    /// Time to propose the waiting sightings.
-    Propose,
-    /// The task that carries proposals ended, which means that it failed.
-    Ended,
-}
-
-impl From<Admitted<Sighting>> for Msg {
-    fn from(sighting: Admitted<Sighting>) -> Self {
-        Self::Sighted(sighting)
-    }
-}
-
-impl From<Admitted<Returned>> for Msg {
-    fn from(returned: Admitted<Returned>) -> Self {
-        Self::Returned(returned)
-    }
-}
-
-pub(super) fn child(arguments: Arguments, policy: Policy) -> ChildSpec {
-    let (sightings, returns) =
-        (arguments.prefixes.proposals.clone(), arguments.proposals.returns.clone());
-    ChildSpec::actor("proposer", policy, Proposer, arguments, move |proposer| {
-        rewire(&sightings, proposer.clone());
-        rewire(&returns, proposer);
+pub(super) fn child(roads: SightingRoads, policy: Policy) -> ChildSpec {
+    ChildSpec::worker("proposer", policy, move || {
+        let (sightings, returns) = (inbox(&roads.prefixes.proposals), inbox(&roads.returns.intake));
+        // Each start is an origin of its own, whose sequences begin at 1.
+        let queue = Queue::new(roads.returns.new_origin());
+        Proposer { queue, generation: None, roads: roads.clone() }.run(sightings, returns)
     })
 }
 
-pub(super) struct State {
+struct Proposer {
     queue: Queue,
-    /// The one whose log has the proposals in flight.
+    /// The generation whose log has the proposals in flight.
     generation: Option<Generation>,
-    arguments: Arguments,
-    /// Encoded proposals, for the task that carries them.
-    proposals: mpsc::Sender<(ProposedSequences, Bytes)>,
-    /// Whether a [`Msg::Propose`] is scheduled.
-    is_due: bool,
-    _carrying: OwnedTask,
+    roads: SightingRoads,
 }
 
-impl Actor for Proposer {
-    type Msg = Msg;
-    type State = State;
-    type Arguments = Arguments;
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<Msg>,
-        arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
-        let (proposals, waiting) = mpsc::channel(PROPOSALS_IN_FLIGHT_MAX);
-        let carrying = carry(waiting, arguments.clone(), myself.clone());
-        let carrying = OwnedTask::start(&myself, carrying, || Msg::Ended);
-        // Each start is an origin of its own, whose sequences begin at 1.
-        let queue = Queue::new(arguments.proposals.new_origin());
-        let generation = None;
-        Ok(State { queue, generation, arguments, proposals, is_due: false, _carrying: carrying })
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<Msg>,
-        msg: Msg,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        let mut retries = false;
-        match msg {
-            Msg::Sighted(sighting) => state.sighted(sighting.body),
-            Msg::Returned(returned) => state.returned(&returned.body, clock::now()),
-            Msg::Proposed(sequences, written) => {
-                state.arguments.metrics.proposed(written);
-                if !written {
-                    state.queue.requeue(&sequences);
-                    retries = true;
+impl Proposer {
+    async fn run(
+        mut self,
+        mut sightings: Inbox<Sighting>,
+        mut returns: Inbox<Option<OwnOutcomes>>,
+    ) {
+        let log = &self.roads.log.clone();
+        // Proposals reach the log in order, since each is first polled in the order in which it was added.
+        let mut in_flight = FuturesUnordered::new();
+        let (mut due, mut is_scheduled) = (pin!(sleep(Duration::ZERO)), false);
+        loop {
+            let mut retries = false;
+            tokio::select! {
+                biased;
+                Some((sequences, written)) = in_flight.next(), if !in_flight.is_empty() => {
+                    self.roads.metrics.proposed(written);
+                    if !written {
+                        self.queue.requeue(&sequences);
+                        retries = true;
+                    }
                 }
+                Some(own) = returns.recv() => self.returned(own.body.as_ref(), clock::now()),
+                () = &mut due, if is_scheduled => {
+                    (is_scheduled, retries) = (false, true);
+                    self.follow_generation();
+                    while in_flight.len() < PROPOSALS_IN_FLIGHT_MAX
+                        && let Some((sequences, items)) = self.next_proposal()
+                    {
+                        let written = log.propose("sightings", items);
+                        in_flight.push(async move { (sequences, written.await.is_some()) });
+                    }
+                }
+                Some(sighting) = sightings.recv() => {
+                    self.roads.metrics.unproposed(self.queue.add(sighting.body));
+                }
+                else => return,
             }
-            Msg::Propose => {
-                state.is_due = false;
-                state.propose();
-                retries = true;
+            if !is_scheduled && !self.queue.is_empty() {
+                is_scheduled = true;
+                due.set(sleep(if retries { RETRY_INTERVAL } else { self.delay() }));
             }
-            Msg::Ended => return Err("carrying proposals ended".into()),
         }
-        if !state.is_due && !state.queue.is_empty() {
-            state.is_due = true;
-            let after = if retries { RETRY_INTERVAL } else { state.delay() };
-            myself.send_after(after, || Msg::Propose);
-        }
-        Ok(())
     }
-}
 
-impl State {
     /// From a sighting to its proposal. Later ones join it meanwhile.
     fn delay(&self) -> Duration {
-        let (view, delay) = (self.arguments.log.view(), self.arguments.log.propose_after());
+        let (view, delay) = (self.roads.log.view(), self.roads.log.propose_after());
         let is_remote = matches!(view.role, RoleView::Follower | RoleView::Learner);
         if is_remote { delay.max(REMOTE_PROPOSAL_DELAY) } else { delay }
     }
 
-    fn sighted(&mut self, sighting: Sighting) {
-        let shed = self.queue.add(sighting);
-        self.arguments.metrics.unproposed(shed);
-    }
-
-    fn returned(&mut self, returned: &Returned, now: Instant) {
-        let mut made_at = Vec::new();
-        if let Returned::OwnOutcomes(own) = returned
-            && own.origin == self.queue.origin()
-        {
-            made_at.extend(self.queue.returned(own));
+    /// The log has applied an entry, with these outcomes of this replica's proposals.
+    fn returned(&mut self, own: Option<&OwnOutcomes>, now: Instant) {
+        if let Some(own) = own.filter(|own| own.origin == self.queue.origin()) {
+            for made_at in self.queue.returned(own) {
+                self.roads.metrics.replicated(now.saturating_duration_since(made_at));
+            }
         }
         self.follow_generation();
-        for made_at in made_at {
-            self.arguments.metrics.replicated(now.saturating_duration_since(made_at));
-        }
     }
 
-    /// Proposes to a new generation what the last one wrote and did not return: it may have ended with the disks that
-    /// had it.
+    /// When a new generation begins, proposes again what the last one wrote and did not return: the disks that had it
+    /// may be gone.
     fn follow_generation(&mut self) {
-        let published = self.arguments.log.published();
+        let published = self.roads.log.published();
         let generation = published.and_then(|log| Some(log.facts.cluster.as_ref()?.generation));
         if generation.is_some() && generation != self.generation {
-            self.queue.start_over(self.arguments.proposals.new_origin());
+            self.queue.start_over(self.roads.returns.new_origin());
             self.generation = generation;
         }
     }
 
-    /// Proposes waiting sightings while there is room for proposals in flight.
-    fn propose(&mut self) {
-        self.follow_generation();
-        let is_led = self.arguments.log.view().led;
-        while let Ok(permit) = self.proposals.try_reserve() {
-            let Some(log) = &self.arguments.replicated.load_full() else { return };
-            let time = self.arguments.log.published().map_or(Stamp(0), |published| published.time);
-            let known = LogView { log, time, is_led };
-            let (sequences, items) = self.queue.next(known, clock::now());
-            if items.is_empty() {
-                return;
-            }
-            match (Batch { items, ..Batch::default() }).encode() {
-                Ok(batch) => permit.send((sequences, batch)),
-                Err(fault) => tracing::error!(%fault, "sightings have no encoding"),
-            }
-        }
+    /// The next proposal, if any waiting sighting can be proposed.
+    fn next_proposal(&mut self) -> Option<(ProposedSequences, Vec<Item>)> {
+        let log = &self.roads.replicated.load_full()?;
+        let time = self.roads.log.published().map_or(Stamp(0), |published| published.time);
+        let known = LogView { log, time, is_led: self.roads.log.view().led };
+        Some(self.queue.next(known, clock::now())).filter(|(_, items)| !items.is_empty())
     }
 }
 
-/// Writes proposals to the log, and reports the result of each to the proposer. They get there in order,
-/// since each is passed to the log before the next is taken.
-async fn carry(
-    mut waiting: mpsc::Receiver<(ProposedSequences, Bytes)>,
-    arguments: Arguments,
-    proposer: ActorRef<Msg>,
-) {
-    let mut in_flight = FuturesUnordered::new();
-    let log = Arc::new(arguments.log);
-    loop {
-        tokio::select! {
-            biased;
-            Some((sequences, written)) = in_flight.next(), if !in_flight.is_empty() => {
-                if proposer.cast(Msg::Proposed(sequences, written)).is_err() {
-                    return;
-                }
-            }
-            proposal = waiting.recv(), if in_flight.len() < PROPOSALS_IN_FLIGHT_MAX => {
-                let Some((sequences, batch)) = proposal else { return };
-                let log = Arc::clone(&log);
-                in_flight.push(async move {
-                    let written = log.propose(batch).await;
-                    if let Err(why) = &written {
-                        tracing::debug!(%why, "sightings did not get into the log");
+/// Carries outcomes from the log to the running proposer. Clones are the same.
+#[derive(Clone, Debug)]
+pub(super) struct Returns {
+    /// One message for each entry; `None` if the entry has no proposal of this replica.
+    intake: Intake<Option<OwnOutcomes>>,
+    /// Identifies this life of the replica.
+    start: u64,
+}
+
+impl Returns {
+    pub(super) fn new() -> Self {
+        Self { intake: Intake::new(RETURNS_WAITING_MAX), start: fastrand::u64(..) }
+    }
+
+    /// Another origin of this life of the replica.
+    fn new_origin(&self) -> Origin {
+        Origin { replica: self.start, start: fastrand::u64(..) }
+    }
+
+    /// Passes on the outcomes of this replica's proposals.
+    pub(super) fn on_notice(&self, notice: ApplyNotice<'_>) {
+        match notice {
+            ApplyNotice::Applied(applied) => self.pass_on(own_outcomes(self.start, applied)),
+            ApplyNotice::Installed { origins, .. } => {
+                for &(origin, up_to) in origins {
+                    if origin.replica == self.start {
+                        self.pass_on(Some(OwnOutcomes { up_to, ..OwnOutcomes::new(origin) }));
                     }
-                    (sequences, written.is_ok())
-                });
+                }
+                self.pass_on(None);
             }
+            ApplyNotice::Stopped(_) => {}
         }
     }
+
+    fn pass_on(&self, own: Option<OwnOutcomes>) {
+        // If it is full, the next outcome shows that these are missing, and their sightings are proposed again.
+        let _full = self.intake.offer(own);
+    }
+}
+
+fn own_outcomes(replica: u64, applied: &Applied) -> Option<OwnOutcomes> {
+    let mut returned: Option<OwnOutcomes> = None;
+    for outcome in &applied.outcomes {
+        let ItemOutcome::Sighted { origin, sequence, outcome, .. } = outcome else { continue };
+        if origin.replica != replica {
+            continue;
+        }
+        let own = returned.get_or_insert_with(|| OwnOutcomes::new(*origin));
+        // The proposals of an earlier proposer are forgotten.
+        if own.origin != *origin {
+            *own = OwnOutcomes::new(*origin);
+        }
+        own.add(*sequence, outcome);
+    }
+    returned
 }

@@ -82,7 +82,7 @@ impl Prefixes {
         token_lengths: TokenLengths,
     ) -> Self {
         let empty = Index::new(Parameters { hash: params.clone(), memberships_max: 0 });
-        let overlay = IndexSource { reader: empty.reader(), places: Vec::new(), reservation: None };
+        let overlay = IndexSource { reader: empty.reader(), slots: Vec::new(), reservation: None };
         let naming = Naming { params: Arc::new(params), number: 0 };
         let published = PublishedIndexes { naming, overlay, log: None };
         Self {

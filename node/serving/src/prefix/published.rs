@@ -27,7 +27,7 @@ pub struct Naming {
 pub struct IndexSource {
     pub reader: IndexReader,
     /// By the endpoint's own slot; `None` where the index does not know this incarnation of it.
-    pub places: Vec<Option<IndexSlot>>,
+    pub slots: Vec<Option<IndexSlot>>,
     /// Held as long as this can be read, so that the index does not reuse these slots.
     pub reservation: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -50,8 +50,21 @@ impl Naming {
 }
 
 impl IndexSource {
+    /// An index in which endpoints have these slots.
+    pub fn new(reader: IndexReader, indexed: impl IntoIterator<Item = IndexSlot>) -> Self {
+        let mut slots = Vec::new();
+        for indexed in indexed {
+            let own = indexed.endpoint.slot as usize;
+            slots.resize(slots.len().max(own + 1), None);
+            if let Some(slot) = slots.get_mut(own) {
+                *slot = Some(indexed);
+            }
+        }
+        Self { reader, slots, reservation: None }
+    }
+
     /// The index's slot of the endpoint whose own slot is `endpoint`.
     pub fn slot(&self, endpoint: u32) -> Option<EndpointSlot> {
-        self.places.get(endpoint as usize)?.as_ref().map(|place| place.slot)
+        self.slots.get(endpoint as usize)?.as_ref().map(|indexed| indexed.slot)
     }
 }

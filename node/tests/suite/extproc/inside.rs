@@ -50,13 +50,14 @@ pub(super) fn thread_context() -> ThreadContext {
         sightings_bytes_max: 1 << 20,
     };
     let picks = PickMetrics::register(&mut registry);
-    let metrics = (&mut registry, picks.clone());
-    let applier = sightings::Arguments::new(
+    let applier = sightings::SightingRoads::new(
         params,
-        (settings, bounds),
+        settings,
+        bounds,
         view.clone(),
         ReplicatedLog::default(),
-        metrics,
+        &mut registry,
+        picks.clone(),
     );
     view.store(View { members: vec![member(ENDPOINT)] }, true);
     let service = Service {

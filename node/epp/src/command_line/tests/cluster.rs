@@ -11,7 +11,7 @@ use super::*;
 const PEERS: &str = "--cluster-peers=epp-0.epp:9010,epp-1.epp:9010,epp-2.epp:9010";
 
 #[track_caller]
-fn cluster_of(arguments: &[&str]) -> cluster::Settings {
+fn cluster_of(arguments: &[&str]) -> cluster::ClusterSettings {
     let environment = Environment {
         name: Some("epp-1".to_owned()),
         host: Some("10.0.0.7".to_owned()),

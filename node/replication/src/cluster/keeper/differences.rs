@@ -35,7 +35,7 @@ pub(super) struct Differences {
 /// The pool as the log has it.
 #[derive(Clone, Copy)]
 pub(super) struct IndexedPool<'a> {
-    pub(super) places: &'a IndexedEndpoints,
+    pub(super) endpoints: &'a IndexedEndpoints,
     pub(super) sizes: TextSizes,
     /// Whether an endpoint holds as much as it has room for.
     pub(super) is_full: &'a dyn Fn(EndpointSlot) -> bool,
@@ -58,15 +58,16 @@ impl Differences {
         Self { settings, seen: BTreeMap::new(), cached: CachedTokens::default() }
     }
 
-    /// The changes that make `places` equal to `view` at `now`. An endpoint that is listed `elsewhere` stays.
+    /// The changes that make the log equal to `view` at `now`. An endpoint that is listed `elsewhere` stays.
     pub(super) fn find(
         &mut self,
-        (view, elsewhere): (&View, &dyn Fn(SocketAddr) -> bool),
-        IndexedPool { places, sizes, is_full }: IndexedPool<'_>,
+        view: &View,
+        elsewhere: &dyn Fn(SocketAddr) -> bool,
+        IndexedPool { endpoints, sizes, is_full }: IndexedPool<'_>,
         now: Instant,
     ) -> Vec<EndpointChange> {
         // The absence of an endpoint counts from the leader's first comparison.
-        for &address in places.keys() {
+        for &address in endpoints.keys() {
             self.seen.entry(address).or_insert(ListedSince::at(now));
         }
         let mut changes = Vec::new();
@@ -80,7 +81,7 @@ impl Differences {
                 sample.and_then(|sample| self.settings.reported_blocks(&sample.load, sizes));
             let assumed = self.settings.assumed_blocks(sizes);
             if let Some(reported) = reported {
-                let logged = places.get(&address).map(|(_, place)| place.capacity_blocks);
+                let logged = endpoints.get(&address).map(|(_, logged)| logged.capacity_blocks);
                 seen.learned.resume(
                     logged.filter(|&blocks| blocks != assumed).unwrap_or(reported),
                     reported,
@@ -89,21 +90,21 @@ impl Differences {
             let reported = reported.map(|blocks| seen.learned.of(blocks));
             self.cached = self.cached.plus(cached.since(seen.cached));
             seen.cached = cached;
-            let is_full = places.get(&address).is_some_and(|(_, place)| is_full(place.slot));
-            seen.learned.observe((cached, self.cached), is_full, now);
+            let is_full = endpoints.get(&address).is_some_and(|(_, logged)| is_full(logged.slot));
+            seen.learned.observe(cached, self.cached, is_full, now);
             let capacity = reported.unwrap_or(assumed);
-            changes.extend(match places.get(&address) {
+            changes.extend(match endpoints.get(&address) {
                 None => seen.joins(member, capacity, now),
-                Some(&(known, place)) => seen.restarts_as(member, known, capacity).or_else(|| {
-                    let differs = reported.filter(|&blocks| blocks != place.capacity_blocks)?;
+                Some(&(known, logged)) => seen.restarts_as(member, known, capacity).or_else(|| {
+                    let differs = reported.filter(|&blocks| blocks != logged.capacity_blocks)?;
                     seen.resized(Endpoint::new(address, known), differs, now)
                 }),
             });
         }
         let is_absent =
             |seen: &ListedSince| ABSENT_MAX <= now.saturating_duration_since(seen.last_at);
-        self.seen.retain(|address, seen| !is_absent(seen) || places.contains_key(address));
-        for (&address, &(incarnation, _)) in places {
+        self.seen.retain(|address, seen| !is_absent(seen) || endpoints.contains_key(address));
+        for (&address, &(incarnation, _)) in endpoints {
             if self.seen.get(&address).is_some_and(is_absent) && !elsewhere(address) {
                 changes
                     .push(EndpointChange::Left { endpoint: Endpoint::new(address, incarnation) });

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use convoy_picking::endpoints::CachedTokens;
 
-/// Old tokens of the whole pool that have to be believed cached before their share that was found says something. What an
-/// endpoint itself has found beyond that outweighs the others.
+/// The share of old tokens that was found means something only once this many were believed cached in the whole pool.
+/// An endpoint that has more of its own outweighs the others.
 const OLD_MIN: u64 = 50_000;
 
 /// Shrinking needs more: a few long prompts miss by chance, and what the index forgets does not come back when it grows.
@@ -74,7 +74,8 @@ impl LearnedCapacity {
     /// blocks, as the index knows it, is believed to keep more.
     pub(super) fn observe(
         &mut self,
-        (own, pool): (CachedTokens, CachedTokens),
+        own: CachedTokens,
+        pool: CachedTokens,
         is_full: bool,
         now: Instant,
     ) {
@@ -151,7 +152,7 @@ mod tests {
         let (began_at, mut capacity) = (clock::now(), LearnedCapacity::default());
         let mut all = (CachedTokens::default(), CachedTokens::default());
         for step in 0..=steps {
-            capacity.observe(all, is_full, began_at + LEARN_INTERVAL * step);
+            capacity.observe(all.0, all.1, is_full, began_at + LEARN_INTERVAL * step);
             all = (all.0.plus(own), all.1.plus(pool));
         }
         capacity.of(1000)
@@ -198,7 +199,7 @@ mod tests {
         let mut capacity = LearnedCapacity::default();
         capacity.resume(2500, 1000);
         assert_eq!(capacity.of(1000), 2500);
-        capacity.observe(Default::default(), true, clock::now());
+        capacity.observe(CachedTokens::default(), CachedTokens::default(), true, clock::now());
         capacity.resume(1000, 1000);
         assert_eq!(capacity.of(1000), 2500);
     }
@@ -213,13 +214,10 @@ mod tests {
     #[test]
     fn little_evidence_and_haste_change_nothing() {
         let (now, mut capacity) = (clock::now(), LearnedCapacity::default());
-        let old = |tokens| {
-            let cached = CachedTokens { believed: tokens, old_believed: tokens, ..found(0, 0) };
-            (cached, cached)
-        };
-        capacity.observe(old(90_000), true, now);
-        capacity.observe(old(91_000), true, now + LEARN_INTERVAL);
-        capacity.observe(old(181_000), true, now);
+        let old = |tokens| CachedTokens { believed: tokens, old_believed: tokens, ..found(0, 0) };
+        capacity.observe(old(90_000), old(90_000), true, now);
+        capacity.observe(old(91_000), old(91_000), true, now + LEARN_INTERVAL);
+        capacity.observe(old(181_000), old(181_000), true, now);
         assert_eq!(capacity.of(1000), 1000);
     }
 }

@@ -2,7 +2,9 @@
 
 use convoy_picking::endpoints::{PoolEndpoint, PromptWork};
 use convoy_serving::fixture::{endpoint, view};
+use convoy_supervision::{ActorMetrics, Supervisor, SupervisorArguments};
 use futures_util::StreamExt;
+use ractor::Actor;
 use tokio::time::Instant as Paused;
 
 use super::*;
@@ -11,24 +13,24 @@ use crate::links::Gossip;
 /// How long it takes until another replica is sent news of a request to `sent`, after `meanwhile`.
 async fn sent_after(sent: &Arc<PoolEndpoint>, meanwhile: impl FnOnce(&GossipHandle)) -> Duration {
     let handle = GossipHandle::default();
-    let arguments = Arguments {
+    let arguments = GossiperParts {
         pace: ScrapePace::new(Duration::from_millis(50), Duration::from_secs(2)),
         handle: handle.clone(),
         view: PublishedView::new(),
         book: Intake::new(1),
         duty: watch::Sender::new(Arc::new(ScrapeDuty::All)),
-        metrics: GossipMetrics::default(),
     };
     arguments.view.store(view(&[sent]), true);
-    let (gossiper, _) = Actor::spawn(None, Gossiper, arguments).await.unwrap();
-    handle.rewire(&gossiper);
+    let children = vec![arguments.child(&mut Registry::default())];
+    let started = SupervisorArguments { children, metrics: ActorMetrics::default() };
+    let (parent, _) = Actor::spawn(None, Supervisor, started).await.unwrap();
     let mut frames = handle.frames_for(PeerLife { start: 1, ..handle.origin().clone() });
     frames.next().await.unwrap();
     sent.in_flight.started(1, 100);
     meanwhile(&handle);
     let since = Paused::now();
     frames.next().await.unwrap();
-    gossiper.stop_and_wait(None, None).await.unwrap();
+    parent.stop_and_wait(None, None).await.unwrap();
     since.elapsed()
 }
 

@@ -40,7 +40,7 @@ pub(super) struct Replica {
     pub(super) recorder: Arc<Recorder>,
     pub(super) directory: TempDir,
     credentials: Option<Arc<Credentials>>,
-    tree: ActorRef<convoy_supervision::Msg>,
+    tree: ActorRef<convoy_supervision::SupervisorMessage>,
 }
 
 /// How a replica of a test is configured.
@@ -129,7 +129,8 @@ impl Replica {
             hear: Arc::clone(&recorder) as Arc<dyn Hear>,
         };
         let children = links.children(listener, receivers, supervision.clone());
-        let arguments = convoy_supervision::Arguments { children, metrics: supervision.clone() };
+        let arguments =
+            convoy_supervision::SupervisorArguments { children, metrics: supervision.clone() };
         let (tree, _) = Actor::spawn(None, Supervisor, arguments).await.unwrap();
         Self { links, metrics, supervision, address, recorder, directory, credentials, tree }
     }
@@ -170,7 +171,9 @@ impl Replica {
     }
 
     pub(super) async fn running(&self) -> Vec<(&'static str, ActorCell)> {
-        call(&self.tree, convoy_supervision::Msg::Running, TEST_TIMEOUT).await.unwrap()
+        call(&self.tree, convoy_supervision::SupervisorMessage::Running, TEST_TIMEOUT)
+            .await
+            .unwrap()
     }
 
     pub(super) async fn stop(self) -> SocketAddr {

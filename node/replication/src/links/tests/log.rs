@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use tokio::{net::TcpListener, task::JoinSet};
 
 use super::*;
+use crate::cluster::Dns;
 
 const COUNT: usize = 3;
 
@@ -25,7 +26,7 @@ const COUNT: usize = 3;
 struct RunningReplica {
     cluster: Cluster,
     metrics: LinkMetrics,
-    tree: ActorRef<convoy_supervision::Msg>,
+    tree: ActorRef<convoy_supervision::SupervisorMessage>,
     _driver: JoinSet<()>,
 }
 
@@ -68,9 +69,9 @@ impl ReplicaFiles {
         let merger = config.merger.clone();
         let (cluster, driver) = start(config).unwrap();
         let receivers = Receivers { serve: Arc::new(cluster.clone()), hear: Arc::new(IgnoreHints) };
-        let supervision = convoy_supervision::ActorMetrics::default();
+        let supervision = ActorMetrics::default();
         let children = links.children(listener, receivers, supervision.clone());
-        let arguments = convoy_supervision::Arguments { children, metrics: supervision };
+        let arguments = convoy_supervision::SupervisorArguments { children, metrics: supervision };
         let (tree, _) = Actor::spawn(None, Supervisor, arguments).await.unwrap();
         let mut running = JoinSet::new();
         running.spawn(async move { driver.run.await.unwrap() });

@@ -4,7 +4,7 @@ use rcgen::ExtendedKeyUsagePurpose;
 
 use super::*;
 
-/// Has `a` call `b`, one of which refuses the other for `reason`. The call fails with `text`.
+/// `a` calls `b`, and one refuses the other for `reason`. The call fails with `text`.
 async fn refused(a: &Replica, b: &Replica, by: ConnectionSide, reason: RefusalReason, text: &str) {
     let other = match by {
         ConnectionSide::This => ConnectionSide::Other,

@@ -16,7 +16,7 @@ use convoy_serving::{
 use convoy_supervision::{Supervisor, rewire};
 use prometheus_client::{encoding::text::encode, registry::Registry};
 
-use super::{state::State, *};
+use super::*;
 use crate::cluster;
 
 mod random;
@@ -31,7 +31,7 @@ fn prompt(letters: &str) -> String {
 struct Fixture {
     view: PublishedView,
     prefixes: Prefixes,
-    arguments: Arguments,
+    roads: SightingRoads,
     registry: Registry,
 }
 
@@ -46,13 +46,21 @@ impl Fixture {
             sightings_bytes_max: 64 << 20,
         };
         let params = parameters(0).hash;
-        let (log, told) = (cluster::ReplicatedLog::default(), (&mut registry, picks));
-        let arguments = Arguments::new(params, (settings(), bounds), published.clone(), log, told);
-        Self { view: published, prefixes: arguments.prefixes(), arguments, registry }
+        let log = cluster::ReplicatedLog::default();
+        let roads = SightingRoads::new(
+            params,
+            settings(),
+            bounds,
+            published.clone(),
+            log,
+            &mut registry,
+            picks,
+        );
+        Self { view: published, prefixes: roads.prefixes(), roads, registry }
     }
 
-    async fn start(&self) -> ActorRef<Msg> {
-        let (overlay, _) = Actor::spawn(None, OverlayKeeper, self.arguments.clone()).await.unwrap();
+    async fn start(&self) -> ActorRef<OverlayMessage> {
+        let (overlay, _) = Actor::spawn(None, OverlayKeeper, self.roads.clone()).await.unwrap();
         rewire(&self.prefixes.intake, overlay.clone());
         overlay
     }
@@ -133,7 +141,7 @@ async fn a_sighting_counts_at_once_and_goes_on_counting_from_the_index() {
 async fn new_blocks_of_a_sighting_are_counted_once() {
     let one = endpoint("a", 0);
     let fixture = Fixture::new(&[&one]);
-    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    let mut state = OverlayState::new(fixture.roads.clone(), clock::now());
     for (text, new) in [("abcd", 4), ("abcd", 0), ("abcdef", 2)] {
         let sighting = fixture.send(&prompt(text), &one).unwrap();
         assert_eq!(state.sighted(&sighting).await, new, "{text}");
@@ -145,13 +153,13 @@ async fn chains_unused_for_ten_minutes_are_forgotten() {
     let one = endpoint("a", 0);
     let fixture = Fixture::new(&[&one]);
     let started_at = clock::now();
-    let mut state = State::new(fixture.arguments.clone(), started_at);
+    let mut state = OverlayState::new(fixture.roads.clone(), started_at);
     for text in ["ab", "cdef"] {
         state.sighted(&fixture.send(&prompt(text), &one).unwrap()).await;
     }
     let mut left = |seconds| {
         state.check(started_at + Duration::from_secs(seconds));
-        state.ledger.reader().statistics().memberships
+        state.index.reader().statistics().memberships
     };
     assert_eq!([590, 620].map(&mut left), [6, 0]);
 }
@@ -188,14 +196,14 @@ async fn a_sighting_at_an_endpoint_that_left_meanwhile_is_dropped_and_counted() 
 async fn an_overlay_started_again_has_an_empty_index_and_picks_never_stop() {
     let (a, b) = (endpoint("a", 0), endpoint("b", 1));
     let fixture = Fixture::new(&[&a, &b]);
-    let children = fixture.arguments.clone().children(Policy::ESSENTIAL);
+    let children = fixture.roads.clone().children(Policy::ESSENTIAL);
     let metrics = convoy_supervision::ActorMetrics::default();
-    let arguments = convoy_supervision::Arguments { children, metrics };
-    let (parent, _) = Actor::spawn(None, Supervisor, arguments).await.unwrap();
+    let started = convoy_supervision::SupervisorArguments { children, metrics };
+    let (parent, _) = Actor::spawn(None, Supervisor, started).await.unwrap();
     fixture.send(&prompt("ab"), &a);
     eventually(|| fixture.latest_are_taken_in()).await;
 
-    let reply = ractor::call!(parent, convoy_supervision::Msg::Running).unwrap();
+    let reply = ractor::call!(parent, convoy_supervision::SupervisorMessage::Running).unwrap();
     let [_, ("overlay", overlay)] = &reply[..] else { panic!("{reply:?}") };
     overlay.kill_and_wait(None).await.unwrap();
     assert_eq!(fixture.matched(&prompt("ab")), [2, 0], "the last index is read meanwhile");
@@ -214,13 +222,13 @@ async fn an_overlay_started_again_has_an_empty_index_and_picks_never_stop() {
 fn the_last_publication_keeps_its_slots_after_its_overlay_has_ended() {
     let a = endpoint("a", 0);
     let fixture = Fixture::new(&[&a]);
-    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    let mut state = OverlayState::new(fixture.roads.clone(), clock::now());
     state.check(clock::now());
     drop(state);
     fixture.view.store(view(&[]), true);
     // The test's own, and that of the publication.
     assert_eq!(Arc::strong_count(&a), 2);
-    let mut next = State::new(fixture.arguments.clone(), clock::now());
+    let mut next = OverlayState::new(fixture.roads.clone(), clock::now());
     next.check(clock::now());
     next.publish();
     assert_eq!(Arc::strong_count(&a), 1);
@@ -229,14 +237,14 @@ fn the_last_publication_keeps_its_slots_after_its_overlay_has_ended() {
 #[test]
 fn a_slot_of_the_index_is_kept_from_others_while_a_pick_may_ask_about_it() {
     let fixture = Fixture::new(&[]);
-    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    let mut state = OverlayState::new(fixture.roads.clone(), clock::now());
     let mut slots = |name: &str| {
         fixture.view.store(view(&[&endpoint(name, 0)]), true);
         state.check(clock::now());
         fixture.view.store(view(&[]), true);
         state.check(clock::now());
         state.check(clock::now());
-        state.ledger.reader().slots()
+        state.index.reader().slots()
     };
     assert_eq!(slots("first"), 1);
     assert_eq!(slots("second"), 1);

@@ -1,8 +1,8 @@
 //! The queue of sightings for the log, and what of each has to be proposed.
 //!
 //! A pure core: time is passed in. The log's index has most blocks already, so a proposal names the deepest
-//! block that the index knows of any endpoint, and the blocks after it. Of a chain that its endpoint holds
-//! already it contains only that the chain was used again, and that not too often.
+//! block that the index knows of any endpoint, and the blocks after it. If the endpoint already holds the
+//! chain, the proposal only says that it was used again, and even that only now and then.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -12,8 +12,7 @@ use std::{
 };
 
 use convoy_prefix_index::{
-    BlockHash, Endpoint, EndpointStatistics, Incarnation, IndexReader, Origin, Refusal, Sequence,
-    Stamp,
+    BlockHash, Endpoint, EndpointStatistics, IndexReader, Origin, Outcome, Refusal, Sequence, Stamp,
 };
 use convoy_raft::{
     batch::{BATCH_BYTES_MAX, BatchBuilder, HELD_HASHES_MAX, Item, SightedBlocks, SightingItem},
@@ -21,7 +20,7 @@ use convoy_raft::{
 };
 use convoy_serving::prefix::Sighting;
 
-use crate::sightings::{OFFERS_MAX, proposals::OwnOutcomes, slots::ReplicatedIndex};
+use crate::sightings::{OFFERS_MAX, ReplicatedIndex};
 
 /// Sightings that wait. At 500 a second they cover a minute without a leader.
 const WAITING_MAX: usize = 32 * 1024;
@@ -70,7 +69,7 @@ struct WaitingSighting {
     offers: u8,
     /// Propose it again when the log has returned all of it.
     again: bool,
-    /// When the log was first found not to count its endpoint.
+    /// When its endpoint was first found missing from the log.
     missed_at: Option<Instant>,
 }
 
@@ -88,6 +87,34 @@ impl WaitingSighting {
     }
 }
 
+/// The outcomes of one origin's proposals in one entry of the log.
+#[derive(Debug)]
+pub(super) struct OwnOutcomes {
+    pub(super) origin: Origin,
+    /// The log takes no sequence up to this one any more.
+    pub(super) up_to: Sequence,
+    /// The sequences whose outcomes these are.
+    pub(super) returned: Vec<RangeInclusive<u64>>,
+    pub(super) refused: Vec<(Sequence, Refusal)>,
+}
+
+impl OwnOutcomes {
+    pub(super) fn new(origin: Origin) -> Self {
+        Self { origin, up_to: Sequence(0), returned: Vec::new(), refused: Vec::new() }
+    }
+
+    pub(super) fn add(&mut self, sequence: Sequence, outcome: &Outcome) {
+        self.up_to = self.up_to.max(sequence);
+        if let Outcome::Refused(refusal) = outcome {
+            self.refused.push((sequence, *refusal));
+        }
+        match self.returned.last_mut() {
+            Some(range) if range.end() + 1 == sequence.0 => *range = *range.start()..=sequence.0,
+            Some(_) | None => self.returned.push(sequence.0..=sequence.0),
+        }
+    }
+}
+
 /// The log as it is when something is proposed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogView<'a> {
@@ -96,16 +123,6 @@ pub(super) struct LogView<'a> {
     pub(super) time: Stamp,
     /// Whether a leader extends it. If not, nobody can join it.
     pub(super) is_led: bool,
-}
-
-/// How many blocks of a chain the log's index knows.
-struct KnownBlocks<'c> {
-    chain: &'c [BlockHash],
-    place: machine::IndexedEndpoint,
-    /// Of any endpoint.
-    deepest: usize,
-    /// Of the endpoint that it was sighted at.
-    held: usize,
 }
 
 /// What becomes of a sighting when a proposal is made.
@@ -178,8 +195,8 @@ impl Queue {
                         later.push(next);
                         break;
                     }
-                    // Of more than a million tokens the first are worth most, and a prefix is valid without
-                    // the rest.
+                    // A prompt of more than a million tokens is cut: its first blocks are worth most, and are
+                    // valid without the rest.
                     for item in items {
                         if batch.push(item, Stamp(0)).is_err() {
                             break;
@@ -195,7 +212,7 @@ impl Queue {
         (first..=self.sequence, batch.finish(Stamp(0)).items)
     }
 
-    /// Queues the sightings of a proposal again that may not have got into the log.
+    /// Puts the sightings of a proposal back into the queue, since it may not have reached the log.
     pub(super) fn requeue(&mut self, sequences: &ProposedSequences) {
         let failed: Vec<u64> =
             self.in_flight.range(sequences.clone()).map(|(&last, _)| last).collect();
@@ -207,9 +224,9 @@ impl Queue {
         self.shed();
     }
 
-    /// Proposes to the next log what the last one did not return, as another origin: what an older log has of this one
-    /// may yet get into the next, where only higher sequences than the last are taken. Sequences go on, so that late
-    /// failures of the last log name nothing that is in flight.
+    /// Queues for a new log what the last one did not return. It needs another origin: proposals of the old one may still
+    /// reach the new log, which then takes only higher sequences. Sequences keep counting, so that a late failure from
+    /// the last log names nothing that is in flight.
     pub(super) fn start_over(&mut self, origin: Origin) {
         self.requeue(&(0..=self.sequence));
         self.origin = origin;
@@ -255,44 +272,31 @@ impl Queue {
         }
         let mut proposed = Vec::new();
         for chain in seen.chains().iter() {
-            self.propose_chain((&*waiting, chain), known, now, &mut proposed);
+            self.add_chain(waiting, chain, known, now, &mut proposed);
         }
         if proposed.is_empty() { SightingFate::Drop } else { SightingFate::Propose(proposed) }
     }
 
-    /// What the log's index knows of a chain, cut to its endpoint's capacity: the index would cut off the
-    /// rest each time.
-    fn find<'c>(
-        &mut self,
-        address: SocketAddr,
-        chain: &'c [BlockHash],
-        log: &ReplicatedIndex,
-    ) -> Option<KnownBlocks<'c>> {
-        let reader = &log.source.reader;
-        let &(_, place) = log.endpoints.get(&address)?;
-        let chain = chain.get(..place.capacity_blocks as usize).unwrap_or(chain);
-        self.depths.resize(reader.slots(), 0);
-        let deepest = reader.depths(chain, &mut self.depths) as usize;
-        let held = self.depths.get(place.slot.0 as usize).copied().unwrap_or(0) as usize;
-        Some(KnownBlocks { chain, place, deepest, held })
-    }
-
     /// Appends what has to be proposed of one chain.
-    fn propose_chain(
+    fn add_chain(
         &mut self,
-        (waiting, chain): (&WaitingSighting, &[BlockHash]),
+        waiting: &WaitingSighting,
+        chain: &[BlockHash],
         LogView { log, time, .. }: LogView<'_>,
         now: Instant,
         proposed: &mut Vec<SightedBlocks>,
     ) {
         let address = waiting.sighting.details().endpoint.key.address;
-        let Some(KnownBlocks { chain, place, deepest, held }) = self.find(address, chain, log)
-        else {
-            return;
-        };
+        let Some(&(_, logged)) = log.endpoints.get(&address) else { return };
+        // The index would cut off the rest each time.
+        let chain = chain.get(..logged.capacity_blocks as usize).unwrap_or(chain);
         let Some(&leaf) = chain.last() else { return };
+        // How many blocks the index knows of any endpoint, and of this one.
+        self.depths.resize(log.source.reader.slots(), 0);
+        let deepest = log.source.reader.depths(chain, &mut self.depths) as usize;
+        let held = self.depths.get(logged.slot.0 as usize).copied().unwrap_or(0) as usize;
         if held == chain.len() {
-            let apart = residence(&log.source.reader, place, time) / TOUCHES_PER_RESIDENCE;
+            let apart = residence(&log.source.reader, logged, time) / TOUCHES_PER_RESIDENCE;
             if self.touches.is_due((address, leaf), apart, now) {
                 proposed.push(SightedBlocks::Touched { block: leaf });
             }
@@ -314,19 +318,19 @@ impl Queue {
 }
 
 /// How long an endpoint keeps unused chains. Until it is full: the time since it joined.
-fn residence(reader: &IndexReader, place: machine::IndexedEndpoint, time: Stamp) -> Duration {
-    let endpoint = reader.endpoint(place.slot);
+fn residence(reader: &IndexReader, logged: machine::IndexedEndpoint, time: Stamp) -> Duration {
+    let endpoint = reader.endpoint(logged.slot);
     let is_full = |endpoint: &EndpointStatistics| {
         u64::from(endpoint.capacity_blocks) <= endpoint.held_blocks + endpoint.held_blocks / 8
     };
     let oldest = endpoint.filter(is_full).and_then(|endpoint| endpoint.oldest);
-    Duration::from_millis(time.0.saturating_sub(oldest.unwrap_or(place.joined_at).0))
+    Duration::from_millis(time.0.saturating_sub(oldest.unwrap_or(logged.joined_at).0))
 }
 
 /// The log's name for the endpoint of a sighting.
 fn endpoint(sighting: &Sighting, log: &ReplicatedIndex) -> Option<Endpoint> {
     let address = sighting.details().endpoint.key.address;
-    let &(incarnation, _): &(Incarnation, _) = log.endpoints.get(&address)?;
+    let &(incarnation, _) = log.endpoints.get(&address)?;
     Some(Endpoint::new(address, incarnation))
 }
 

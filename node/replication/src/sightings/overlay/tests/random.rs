@@ -54,7 +54,7 @@ struct Sent {
 
 struct World {
     fixture: Fixture,
-    state: State,
+    state: OverlayState,
     slots: Slots,
     pool: [Option<Sent>; ENDPOINTS],
     /// Oldest first.
@@ -67,7 +67,7 @@ const WAITING_MAX: usize = 60;
 impl World {
     fn new() -> Self {
         let fixture = Fixture::new(&[]);
-        let mut state = State::new(fixture.arguments.clone(), clock::now());
+        let mut state = OverlayState::new(fixture.roads.clone(), clock::now());
         state.publish();
         let (slots, pool, waiting) = (Slots::default(), Default::default(), Vec::new());
         let mut world = Self { fixture, state, slots, pool, waiting };

@@ -11,7 +11,7 @@ use crate::sightings::hints::Withdrawal;
 async fn what_a_withdrawn_sighting_added_is_gone_and_what_was_held_before_stays() {
     let (a, b) = (endpoint("a", 0), endpoint("b", 1));
     let fixture = Fixture::new(&[&a, &b]);
-    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    let mut state = OverlayState::new(fixture.roads.clone(), clock::now());
     for (text, to) in [("ab", &a), ("abcd", &b)] {
         state.sighted(&fixture.send(&prompt(text), to).unwrap()).await;
     }
@@ -39,12 +39,12 @@ async fn a_sighting_can_be_withdrawn_before_the_overlay_has_it() {
 async fn other_replicas_take_back_what_they_were_told() {
     let a = endpoint("a", 0);
     let fixture = Fixture::new(&[&a]);
-    let mut state = State::new(fixture.arguments.clone(), clock::now());
+    let mut state = OverlayState::new(fixture.roads.clone(), clock::now());
     state.check(clock::now());
     let query = fixture.look_up(&prompt("abcd"));
     let chain: Vec<BlockHash> = query.chains().names().to_vec();
     let address = a.key.address;
-    let mut hints = crate::sightings::hints::HintBatch::default();
+    let mut hints = hints::HintBatch::default();
     hints.add(address, None, &chain);
     state.hinted(&hints.take().unwrap()).await;
     assert_eq!(fixture.matched(&prompt("abcd")), [4]);

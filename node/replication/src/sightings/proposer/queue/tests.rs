@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use convoy_prefix_index::Outcome;
+use convoy_prefix_index::Incarnation;
 use convoy_raft::{
     batch::{Batch, EndpointChange},
     machine::{IndexedEndpoints, ItemOutcome, LogPosition, Machine},
@@ -57,14 +57,14 @@ impl Fixture {
         let endpoints: IndexedEndpoints = self
             .machine
             .endpoints()
-            .map(|(endpoint, place)| (endpoint.address(), (endpoint.incarnation(), place)))
+            .map(|(endpoint, logged)| (endpoint.address(), (endpoint.incarnation(), logged)))
             .collect();
-        let place = |endpoint: &Arc<convoy_picking::endpoints::PoolEndpoint>| {
-            let &(_, place) = endpoints.get(&endpoint.key.address)?;
-            Some(IndexSlot { slot: place.slot, endpoint: Arc::clone(endpoint) })
+        let slot = |endpoint: &Arc<convoy_picking::endpoints::PoolEndpoint>| {
+            let &(_, logged) = endpoints.get(&endpoint.key.address)?;
+            Some(IndexSlot { slot: logged.slot, endpoint: Arc::clone(endpoint) })
         };
-        let places = self.endpoints.iter().map(place).collect();
-        let source = IndexSource { reader: self.machine.reader(), places, reservation: None };
+        let slots = self.endpoints.iter().map(slot).collect();
+        let source = IndexSource { reader: self.machine.reader(), slots, reservation: None };
         ReplicatedIndex { source, endpoints: Arc::new(endpoints), naming: 0 }
     }
 

@@ -1,6 +1,11 @@
-//! The overlay's index with the endpoints that have joined it, and the commands that keep it current.
+//! The overlay's index, the endpoints that have joined it, and their slots.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    net::SocketAddr,
+    sync::{Arc, Weak},
+    time::Instant,
+};
 
 use convoy_picking::{
     endpoints::{Member, PoolEndpoint, Roster, RosterChange, View},
@@ -10,11 +15,11 @@ use convoy_prefix_index::{
     BlockHash, Command, Endpoint as IndexEndpoint, EndpointSlot, Incarnation, IndexReader, Outcome,
     Overlay, Parameters, Refusal, Sighted, Stamp,
 };
-use convoy_serving::prefix::{IndexSlot, IndexSource};
+use convoy_serving::prefix::{IndexSlot, IndexSource, PublishedIndexes};
 
-/// The one writer's state. Time is passed in.
+/// The index, as its one writer sees it. Time is passed in.
 #[derive(Debug)]
-pub(super) struct OverlayLedger {
+pub(super) struct OverlayIndex {
     overlay: Overlay,
     settings: PrefixSettings,
     block_bytes: u32,
@@ -25,9 +30,16 @@ pub(super) struct OverlayLedger {
     /// Endpoints that the index refused, by their own slot: an earlier incarnation has not left
     /// yet, or there are too many endpoints.
     refused: BTreeMap<u32, Arc<PoolEndpoint>>,
-    /// The slots of endpoints that left, until [`Self::left`] takes them.
+    /// The slots of endpoints that left since the last publication.
     left: Vec<EndpointSlot>,
+    /// Those that left before, each with the last publication that names them. A pick that found a slot may use it until
+    /// it ends, so a slot is free only when every publication that names it has been replaced and dropped.
+    retired: VecDeque<(Weak<PublishedIndexes>, Vec<EndpointSlot>)>,
+    /// An index that is still clearing a slot does not take it back, so a slot stays here until an endpoint has it again.
+    free: BTreeSet<EndpointSlot>,
     lives: u64,
+    /// Outcomes of commands since they were last taken.
+    pub(super) tally: CommandTally,
 }
 
 /// An endpoint in the index.
@@ -44,14 +56,14 @@ struct Joined {
 
 /// Outcomes of commands, for metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct LedgerTally {
+pub(super) struct CommandTally {
     pub(super) applied: u64,
     /// Holdings that were new.
     pub(super) added: u64,
     pub(super) refused: Vec<Refusal>,
 }
 
-impl OverlayLedger {
+impl OverlayIndex {
     pub(super) fn new(parameters: Parameters, settings: PrefixSettings) -> Self {
         let block_bytes = parameters.hash.block_bytes();
         Self {
@@ -63,7 +75,10 @@ impl OverlayLedger {
             addresses: BTreeMap::new(),
             refused: BTreeMap::new(),
             left: Vec::new(),
+            retired: VecDeque::new(),
+            free: BTreeSet::new(),
             lives: 0,
+            tally: CommandTally::default(),
         }
     }
 
@@ -73,25 +88,27 @@ impl OverlayLedger {
 
     /// What picks need: the index, and its slot of each endpoint.
     pub(super) fn source(&self) -> IndexSource {
-        let length = self.joined.last_key_value().map_or(0, |(&slot, _)| slot as usize + 1);
-        let mut places = vec![None; length];
-        for (&slot, joined) in &self.joined {
-            if let Some(place) = places.get_mut(slot as usize) {
-                let endpoint = Arc::clone(&joined.endpoint);
-                *place = Some(IndexSlot { slot: joined.slot, endpoint });
-            }
+        let slot = |joined: &Joined| IndexSlot {
+            slot: joined.slot,
+            endpoint: Arc::clone(&joined.endpoint),
+        };
+        IndexSource::new(self.reader().clone(), self.joined.values().map(slot))
+    }
+
+    /// Records that a new [`Self::source`] was published in place of `before`.
+    pub(super) fn replaced(&mut self, before: &Arc<PublishedIndexes>) {
+        self.retired.push_back((Arc::downgrade(before), std::mem::take(&mut self.left)));
+    }
+
+    /// Frees the slots that no pick uses any more.
+    pub(super) fn release_slots(&mut self) {
+        // In order: an older publication may name what left after it was replaced.
+        while self.retired.front().is_some_and(|(published, _)| published.strong_count() == 0) {
+            self.free.extend(self.retired.pop_front().into_iter().flat_map(|(_, left)| left));
         }
-        IndexSource { reader: self.reader().clone(), places, reservation: None }
-    }
-
-    /// The slots of the endpoints that left since the last call.
-    pub(super) fn left(&mut self) -> Vec<EndpointSlot> {
-        std::mem::take(&mut self.left)
-    }
-
-    /// Frees a slot that no pick uses any more.
-    pub(super) fn release(&mut self, slot: EndpointSlot) {
-        self.overlay.release(slot);
+        for &slot in &self.free {
+            self.overlay.release(slot);
+        }
     }
 
     /// The endpoint at `address` in the index.
@@ -106,7 +123,7 @@ impl OverlayLedger {
     }
 
     /// Brings the index in line with the endpoints of `view`; true if [`Self::source`] changed.
-    pub(super) fn follow(&mut self, view: &View, tally: &mut LedgerTally) -> bool {
+    pub(super) fn follow(&mut self, view: &View) -> bool {
         let changes = self.roster.update(view);
         if changes.is_empty() {
             return false;
@@ -114,7 +131,7 @@ impl OverlayLedger {
         let mut differs = false;
         for change in changes {
             match change {
-                RosterChange::Left(endpoint) => differs |= self.leave(&endpoint, tally),
+                RosterChange::Left(endpoint) => differs |= self.leave(&endpoint),
                 RosterChange::Joined(endpoint) => {
                     drop(self.refused.insert(endpoint.slot, endpoint));
                 }
@@ -123,19 +140,19 @@ impl OverlayLedger {
         // Those that were refused before are tried again: the cause may have left.
         let waiting = std::mem::take(&mut self.refused);
         for endpoint in waiting.into_values() {
-            differs |= self.join(endpoint, tally);
+            differs |= self.join(endpoint);
         }
         differs
     }
 
-    /// Takes over the capacities of the endpoints in `view`: what the log has for them, which the leader learns from
-    /// answers, or else what their engines report, with tokens of this length.
+    /// Sets the capacities of the endpoints in `view`: what is `agreed` in the log, where the leader writes what it learns
+    /// from answers, or else what their engines report.
     pub(super) fn resize(
         &mut self,
         view: &View,
-        (agreed, bytes_per_token): (impl Fn(&Member) -> Option<u32>, f64),
+        agreed: impl Fn(&Member) -> Option<u32>,
+        bytes_per_token: f64,
         now: Instant,
-        tally: &mut LedgerTally,
     ) {
         let sizes = TextSizes { block_bytes: self.block_bytes, bytes_per_token };
         for member in &view.members {
@@ -152,7 +169,7 @@ impl OverlayLedger {
             }
             (joined.capacity_blocks, joined.resized_at) = (blocks, Some(now));
             let endpoint = joined.name;
-            self.apply(&Command::CapacityChanged { endpoint, capacity_blocks: blocks }, tally);
+            self.apply(&Command::CapacityChanged { endpoint, capacity_blocks: blocks });
         }
     }
 
@@ -166,9 +183,9 @@ impl OverlayLedger {
     pub(super) fn sighted(
         &mut self,
         endpoint: &PoolEndpoint,
-        (chain, applied): (&[BlockHash], usize),
+        chain: &[BlockHash],
+        applied: usize,
         stamp: Stamp,
-        tally: &mut LedgerTally,
     ) -> Sighted {
         let Some(joined) = self.joined.get(&endpoint.slot) else { return Sighted::Whole };
         // The index would cut off the rest each time.
@@ -176,7 +193,7 @@ impl OverlayLedger {
         let (sighted, outcome) =
             self.overlay.sighted((joined.name, joined.slot), (chain, applied), stamp);
         if let Some(outcome) = outcome {
-            tally.count(outcome);
+            self.tally.count(outcome);
         }
         sighted
     }
@@ -188,15 +205,16 @@ impl OverlayLedger {
         }
     }
 
-    fn join(&mut self, endpoint: Arc<PoolEndpoint>, tally: &mut LedgerTally) -> bool {
+    fn join(&mut self, endpoint: Arc<PoolEndpoint>) -> bool {
         self.lives += 1;
         let name = IndexEndpoint::new(endpoint.key.address, Incarnation(self.lives));
         let capacity_blocks = self.settings.assumed_blocks(TextSizes::of_blocks(self.block_bytes));
         let command = Command::Joined { endpoint: name, replaces: None, capacity_blocks };
-        let Outcome::Joined { slot } = self.apply(&command, tally) else {
+        let Outcome::Joined { slot } = self.apply(&command) else {
             self.refused.insert(endpoint.slot, endpoint);
             return false;
         };
+        self.free.remove(&slot);
         let own_slot = endpoint.slot;
         let joined = Joined { endpoint, name, slot, capacity_blocks, resized_at: None };
         self.addresses.insert(joined.endpoint.key.address, own_slot);
@@ -204,23 +222,23 @@ impl OverlayLedger {
         true
     }
 
-    fn leave(&mut self, endpoint: &PoolEndpoint, tally: &mut LedgerTally) -> bool {
+    fn leave(&mut self, endpoint: &PoolEndpoint) -> bool {
         self.refused.remove(&endpoint.slot);
         let Some(joined) = self.joined.remove(&endpoint.slot) else { return false };
         self.addresses.remove(&endpoint.key.address);
-        self.apply(&Command::Left { endpoint: joined.name }, tally);
+        self.apply(&Command::Left { endpoint: joined.name });
         self.left.push(joined.slot);
         true
     }
 
-    fn apply(&mut self, command: &Command, tally: &mut LedgerTally) -> Outcome {
+    fn apply(&mut self, command: &Command) -> Outcome {
         let outcome = self.overlay.apply(command);
-        tally.count(outcome);
+        self.tally.count(outcome);
         outcome
     }
 }
 
-impl LedgerTally {
+impl CommandTally {
     fn count(&mut self, outcome: Outcome) {
         if let Outcome::Refused(refusal) = outcome {
             tracing::debug!(%refusal, "the overlay refused a command");

@@ -1,38 +1,37 @@
 //! Prepares this replica's part in its cluster: reads the keys, but starts no actor.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use convoy_picking::settings::PrefixSettings;
 use convoy_prefix_index::{HOLDING_BYTES, HashParams, HashVersion};
 use convoy_raft::{
     cluster::{Founding, Merger, NoNames},
+    peers::Address,
     transport::{Destination, Frames, Lane, LinkError, Transport},
 };
 use convoy_serving::published::PublishedView;
-use convoy_supervision::{ChildSpec, Policy};
+use convoy_supervision::{ActorMetrics, ChildSpec, Policy};
 use convoy_system::clock;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use prometheus_client::registry::Registry;
 
 use super::{
-    ApplySubscriber, ReplicaHost, ReplicatedLog, Settings,
-    driver::LogDriver,
-    error::ClusterError,
-    host::{self, HostNetwork},
-    keeper,
+    ApplySubscriber, ClusterError, ClusterSettings, ReplicaHost, ReplicatedLog,
+    driver::{InUse, LogDriver, LogOpening},
+    host::HostNetwork,
+    keeper::PoolKeeper,
     metrics::{ClusterGauges, ClusterMetrics},
-    opening::{self, InUse, LogOpening},
     secret,
 };
 use crate::{
-    gossip,
+    gossip::GossipHandle,
     links::{Hear, Receivers},
 };
 
 /// A replica's part in its cluster, prepared.
 pub struct ClusterParts {
-    settings: Settings,
+    settings: ClusterSettings,
     pool: String,
     founding: Founding,
     log: ReplicatedLog,
@@ -53,8 +52,9 @@ impl ClusterParts {
     /// Reads the keys. `pool` is the pool's name with its namespace. If this replica forms the cluster, its blocks have
     /// `block_bytes`.
     pub fn prepare(
-        settings: Settings,
-        (pool, block_bytes): (String, u32),
+        settings: ClusterSettings,
+        pool: String,
+        block_bytes: u32,
         host: ReplicaHost,
         registry: &mut Registry,
     ) -> Result<Self, ClusterError> {
@@ -91,48 +91,45 @@ impl ClusterParts {
     pub fn children(
         self,
         subscribers: Subscribers,
-        (view, gossip, prefix): (PublishedView, gossip::GossipHandle, PrefixSettings),
-        supervision: &convoy_supervision::ActorMetrics,
+        view: PublishedView,
+        gossip: GossipHandle,
+        prefix: PrefixSettings,
+        supervision: &ActorMetrics,
     ) -> Vec<ChildSpec> {
         let Self { settings, pool, founding, log, host, metrics } = self;
         let ReplicaHost { storage, threads, network } = host;
         let mut children = Vec::new();
         let merger = Merger::new(clock::now);
-        let mut log_settings = LogOpening {
+        let memberships_max = founding.memberships_max;
+        let mut opening = LogOpening {
+            log: log.clone(),
             settings,
             pool,
-            advertised: host::nowhere(),
-            founding: founding.clone(),
+            advertised: nowhere(),
+            founding,
             threads,
             storage,
             transport: Arc::new(NoPeers),
             resolve: Arc::new(NoNames),
             subscriber: subscribers.log,
             merger: merger.clone(),
+            in_use: InUse::default(),
         };
         if let Some(HostNetwork { links, receive, advertised, resolve }) = network {
             let receivers = Receivers { serve: Arc::new(log.clone()), hear: subscribers.hints };
             children.extend(receive(receivers, supervision.clone()));
-            log_settings = LogOpening { advertised, transport: links, resolve, ..log_settings };
+            opening = LogOpening { advertised, transport: links, resolve, ..opening };
         }
         let merge = move || {
             let metrics = metrics.clone();
             merger.clone().run(move |entry| metrics.entry(entry))
         };
         children.push(ChildSpec::worker("merger", Policy::ESSENTIAL, merge));
-        let driving = opening::Arguments {
-            log: log.clone(),
-            threads,
-            opens: Arc::new(log_settings),
-            in_use: InUse::default(),
-            left_alone: None,
-        };
+        let opening = Arc::new(opening);
         // Picks continue without a log, so no failure of it may end the process.
-        let driver = ChildSpec::actor("log-driver", DRIVER_POLICY, LogDriver, driving, |_| {});
-        children.push(driver);
-        let memberships_max = founding.memberships_max;
-        let keeping = keeper::Arguments { log, view, gossip, settings: prefix, memberships_max };
-        let keep = move || keeper::keep(keeping.clone());
+        children.push(ChildSpec::actor("log-driver", DRIVER_POLICY, LogDriver, opening, |_| {}));
+        let keeper = PoolKeeper { log, view, gossip, settings: prefix, memberships_max };
+        let keep = move || keeper.clone().run();
         children.push(ChildSpec::worker("pool-keeper", Policy::ESSENTIAL, keep));
         children
     }
@@ -140,6 +137,11 @@ impl ClusterParts {
 
 const DRIVER_POLICY: Policy =
     Policy { backoff_min: Duration::from_millis(100), ..Policy::ONE_OF_MANY };
+
+/// The address of a replica that nobody calls.
+pub(super) fn nowhere() -> Address {
+    SocketAddr::from(([127, 0, 0, 1], 1)).into()
+}
 
 /// The transport of a cluster of one.
 #[derive(Debug)]

@@ -1,14 +1,53 @@
-//! Repeats the checks of the greeting while a connection lasts: certificates expire, and authorities change.
+//! Certificates expire, and authorities change: reloads this replica's credentials without a restart, and repeats the
+//! checks of the greeting while a connection lasts.
 
-use std::future::pending;
+use std::{future::pending, sync::Arc, time::Duration};
 
-use convoy_credentials::Trust;
+use convoy_credentials::{Credentials, Trust};
+use convoy_system::chain;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::{sync::watch, time::Interval};
 
 use super::{
     RefusalReason, Security, SharedLinks, refusal::LinkRefusal, socket::CertificateChain, unix_time,
 };
+
+/// Between two reads of the files. They are small, and certificates are renewed hours before they expire.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Reads the files again and again, and publishes changed credentials to the listener and the links.
+pub(super) async fn renew(credentials: Arc<Credentials>) {
+    // The fault that the last read found, and whether it was logged. The files are often written one after the other, so
+    // a fault is logged when two reads in a row find it.
+    let mut fault: Option<(String, bool)> = None;
+    loop {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let (before, credentials) = (fault.take(), Arc::clone(&credentials));
+        // Actors share one thread, and a disk may hang.
+        let reading = tokio::task::spawn_blocking(move || credentials.reload(unix_time()));
+        let Ok(read) = reading.await else { return };
+        match read {
+            Ok(changed) => {
+                if changed || before.is_some_and(|(_, logged)| logged) {
+                    tracing::info!("cluster credentials reloaded");
+                }
+            }
+            Err(error) => {
+                let text = chain(&error);
+                let again = before.filter(|(known, _)| *known == text);
+                if let Some((_, false)) = again {
+                    let remedy = error.remedy();
+                    tracing::error!(
+                        error = text,
+                        remedy,
+                        "cannot reload the cluster credentials; the last good ones stay in use"
+                    );
+                }
+                fault = Some((text, again.is_some()));
+            }
+        }
+    }
+}
 
 /// The checks of one connection.
 pub(super) struct Checks<'a> {
@@ -74,10 +113,8 @@ impl<'a> Checks<'a> {
             if let rustls::Error::InvalidCertificate(error) = error {
                 return LinkRefusal::of_certificate(&error);
             }
-            LinkRefusal::ours(
-                RefusalReason::BadCertificate,
-                format!("its certificate is not valid: {error}"),
-            )
+            let text = format!("its certificate is not valid: {error}");
+            LinkRefusal::ours(RefusalReason::BadCertificate, text)
         })
     }
 }

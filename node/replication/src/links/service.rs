@@ -5,23 +5,18 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use convoy_proto::replica::{Heard, Message, replica_server::Replica};
 use convoy_raft::{
-    identity::{ClusterId, ReplicaName},
-    transport::{Caller, Frames, Lane, LinkError, ServePeers},
+    identity::ClusterId,
+    transport::{Caller, Frames, Lane, LinkError},
 };
 use futures_util::{StreamExt, future::ready, stream::BoxStream};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    gossip::{Gossip, PeerLife},
+    Gossip, PeerLife, Receivers,
     greeting::of_bytes,
     metrics::{LinkMetrics, MessageClass},
 };
-
-/// Takes the hints of other replicas. It must not wait.
-pub trait Hear: Send + Sync + 'static {
-    fn hear(&self, from: &ReplicaName, batch: Bytes);
-}
 
 /// How long a call may take. Callers have shorter timeouts.
 const CALL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -32,20 +27,17 @@ pub(super) struct InboundService {
     /// The caller, with its name only if a certificate proves it.
     pub(super) caller: Caller,
     pub(super) cluster: watch::Receiver<Option<ClusterId>>,
-    pub(super) serve: Arc<dyn ServePeers>,
-    pub(super) hear: Arc<dyn Hear>,
+    pub(super) receivers: Receivers,
     pub(super) gossip: Option<Arc<dyn Gossip>>,
     pub(super) metrics: LinkMetrics,
 }
 
+type InboundFrames = Request<Streaming<Message>>;
 type AnswerStream = BoxStream<'static, Result<Message, Status>>;
+type LaneAnswers = Result<Response<AnswerStream>, Status>;
 
 impl InboundService {
-    async fn stream(
-        &self,
-        lane: Lane,
-        request: Request<Streaming<Message>>,
-    ) -> Result<Response<AnswerStream>, Status> {
+    async fn stream(&self, lane: Lane, request: InboundFrames) -> LaneAnswers {
         let counted = self.metrics.bytes(MessageClass::Lane(lane));
         let (received, to) = (counted.clone(), self.from.name.to_string());
         let frames: Frames = request
@@ -61,7 +53,7 @@ impl InboundService {
                 }
             })
             .boxed();
-        let answers = self.serve.stream(self.caller.clone(), lane, frames).await;
+        let answers = self.receivers.serve.stream(self.caller.clone(), lane, frames).await;
         let answers = answers.map_err(|fault| status(&fault))?.map(move |answer| match answer {
             Ok(body) => {
                 counted.sent(body.len());
@@ -83,7 +75,7 @@ impl Replica for InboundService {
         let counted = self.metrics.bytes(MessageClass::Calls);
         let Message { body } = request.into_inner();
         counted.received(body.len());
-        let answering = self.serve.call(self.caller.clone(), body);
+        let answering = self.receivers.serve.call(self.caller.clone(), body);
         let answer = tokio::time::timeout(CALL_TIMEOUT, answering)
             .await
             .map_err(|_| Status::unavailable("the call timed out"))?;
@@ -92,28 +84,19 @@ impl Replica for InboundService {
         Ok(Response::new(Message { body }))
     }
 
-    async fn entries(
-        &self,
-        request: Request<Streaming<Message>>,
-    ) -> Result<Response<AnswerStream>, Status> {
+    async fn entries(&self, request: InboundFrames) -> LaneAnswers {
         self.stream(Lane::Entries, request).await
     }
 
-    async fn snapshot(
-        &self,
-        request: Request<Streaming<Message>>,
-    ) -> Result<Response<AnswerStream>, Status> {
+    async fn snapshot(&self, request: InboundFrames) -> LaneAnswers {
         self.stream(Lane::Snapshot, request).await
     }
 
-    async fn proposals(
-        &self,
-        request: Request<Streaming<Message>>,
-    ) -> Result<Response<AnswerStream>, Status> {
+    async fn proposals(&self, request: InboundFrames) -> LaneAnswers {
         self.stream(Lane::Proposals, request).await
     }
 
-    async fn hints(&self, request: Request<Streaming<Message>>) -> Result<Response<Heard>, Status> {
+    async fn hints(&self, request: InboundFrames) -> Result<Response<Heard>, Status> {
         let counted = self.metrics.bytes(MessageClass::Hints);
         let mut hints = request.into_inner();
         let head = hints.message().await?.unwrap_or_default().body;
@@ -128,15 +111,12 @@ impl Replica for InboundService {
             is_ours()?;
             counted.received(body.len());
             self.metrics.hints_received.inc();
-            self.hear.hear(&self.from.name, body);
+            self.receivers.hear.hear(&self.from.name, body);
         }
         Ok(Response::new(Heard {}))
     }
 
-    async fn gossip(
-        &self,
-        request: Request<Streaming<Message>>,
-    ) -> Result<Response<Heard>, Status> {
+    async fn gossip(&self, request: InboundFrames) -> Result<Response<Heard>, Status> {
         let gossip = self.gossip.as_ref();
         let gossip = gossip.ok_or_else(|| Status::unimplemented("this replica does not gossip"))?;
         let counted = self.metrics.bytes(MessageClass::Gossip);
