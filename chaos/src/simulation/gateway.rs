@@ -14,7 +14,7 @@ use convoy_proto::{
     hot::DESTINATION,
 };
 use convoy_serving::{
-    extproc::{CallingGateway, Exchange, Flow, Service, ThreadContext},
+    extproc::{Exchange, Flow, PoolService, ThreadContext},
     prefix::{PromptQuery, PromptScratch},
     queue::{QueueVerdict, ReplyAddress},
 };
@@ -73,7 +73,7 @@ pub(super) enum EnvoyAnswerPart {
 }
 
 impl Gateway {
-    pub(super) fn new(service: Arc<Service>, bug: Option<InjectedBug>) -> Self {
+    pub(super) fn new(service: Arc<PoolService>, bug: Option<InjectedBug>) -> Self {
         let context = ThreadContext::new(service, fastrand::Rng::new());
         let (open, waiting) = (Vec::new(), Vec::new());
         Self { context, open, waiting, scratch: PromptScratch::default(), bug }
@@ -92,7 +92,7 @@ impl Gateway {
         let objective = if client.is_urgent { URGENT } else { "" };
         let own = [(FAIRNESS_ID, tenant.as_str()), (OBJECTIVE, objective)];
         let messages = request_with(&body, own.iter().filter(|(_, value)| !value.is_empty()));
-        let mut exchange = Exchange::open(CallingGateway::default(), &self.context, now);
+        let mut exchange = Exchange::open(&self.context, now);
         let parts = match exchanged(&mut exchange, &mut self.context, messages) {
             Ok((parts, Flow::Waits)) if parts.is_empty() => {
                 let (connection, verdict) = mpsc::unbounded_channel();

@@ -25,10 +25,7 @@ use convoy_replication::{
     cluster::{ReplicaHost, ReplicatedLog},
     links::PeerLife,
 };
-use convoy_serving::{
-    bounds::Bounds,
-    extproc::{RecentPicks, Service},
-};
+use convoy_serving::{bounds::Bounds, extproc::PoolService};
 use convoy_simulation::{Disks, SimulatedNetwork, address};
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
@@ -90,7 +87,7 @@ pub(super) struct SimulatedReplica {
 
 /// One life of a replica.
 pub(super) struct RunningCore {
-    pub(super) service: Arc<Service>,
+    pub(super) service: Arc<PoolService>,
     pub(super) log: ReplicatedLog,
     pub(super) gateway: Gateway,
     pub(super) started_at: tokio::time::Instant,
@@ -174,13 +171,14 @@ impl SimulatedReplica {
             },
             bounds: Bounds::new(settings.bounds),
             scrapes: ScrapeConnections::through(Arc::new(dial), 1024),
-            recent_picks: RecentPicks::default(),
+            keeps_picks: false,
+            plugins,
             traces: None,
         };
         let mut registry = Registry::default();
         let core = ReplicaCore::new(&settings, &checked, resources, &mut registry);
         let core = core.unwrap_or_else(|error| unreachable!("nothing is bound: {error}"));
-        let (service, log) = (Arc::clone(&core.service), core.log.clone());
+        let (service, log) = (core.common(), core.log.clone());
         let tree = core.start(&settings, &mut registry).await;
         let tree = tree.unwrap_or_else(|error| unreachable!("its actors start: {error}"));
         let gateway = Gateway::new(Arc::clone(&service), around.bug);

@@ -20,10 +20,12 @@ use convoy_proto::{
 use convoy_replication::{cluster::ReplicatedLog, sightings::SightingRoads};
 use convoy_serving::{
     bounds,
-    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    extproc::{
+        Behaviour, Exchange, PoolService, ProcessService, RecentPicks, ResponseObservation,
+        ThreadContext,
+    },
     prefix::SightingLimits,
-    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
+    published::PublishedView,
 };
 use convoy_system::clock;
 use criterion::{Criterion, criterion_group, criterion_main};
@@ -92,7 +94,6 @@ fn context(config: &ConfigSource, endpoints: u16, recent_picks: RecentPicks) -> 
         sightings_waiting_max: 100,
         sightings_bytes_max: 1 << 20,
     };
-    let picks = PickMetrics::register(&mut registry);
     let params = params.expect("the default is legal");
     let applier = SightingRoads::new(
         params,
@@ -101,37 +102,27 @@ fn context(config: &ConfigSource, endpoints: u16, recent_picks: RecentPicks) -> 
         published.clone(),
         ReplicatedLog::default(),
         &mut registry,
-        picks.clone(),
     );
-    let service = Service {
-        view: published,
-        speeds: PublishedSpeeds::default(),
-        config: checked,
+    let bounds = bounds::Bounds::new(bounds::ConnectionLimits {
+        connections_max: 1,
+        transit_bytes_max: 1 << 20,
+        streams_max: 100,
+        body_bytes_max: 1 << 20,
+        bodies_bytes_max: 1 << 20,
+    });
+    let process = Arc::new(ProcessService::new(bounds, None, &mut registry));
+    let behaviour = Behaviour {
+        load_age_max: Duration::from_hours(1),
+        observation: ResponseObservation::Full,
+        request_deadline: Duration::from_mins(1),
+        apply_subset: true,
+        emit_scores: false,
+        report_served: false,
+    };
+    let service = PoolService {
         prefixes: Some(applier.prefixes()),
-        behaviour: Behaviour {
-            load_age_max: Duration::from_hours(1),
-            observation: ResponseObservation::Full,
-            request_deadline: Duration::from_mins(1),
-            apply_subset: true,
-            emit_scores: false,
-            report_served: false,
-        },
-        bounds: bounds::Bounds::new(bounds::ConnectionLimits {
-            connections_max: 1,
-            transit_bytes_max: 1 << 20,
-            streams_max: 100,
-            body_bytes_max: 1 << 20,
-            bodies_bytes_max: 1 << 20,
-        }),
-        streams: StreamMetrics::register(&mut registry),
-        picks,
-        policies: PublishedPolicies::default(),
-        queue: None,
-        tenants: None,
-        models: None,
         recent_picks,
-        traces: None,
-        requests: RequestMetrics::register(&mut registry),
+        ..PoolService::new(String::new(), process, published, checked, behaviour, &mut registry)
     };
     ThreadContext::new(Arc::new(service), fastrand::Rng::with_seed(1))
 }

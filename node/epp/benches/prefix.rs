@@ -17,7 +17,6 @@ use convoy_picking::{
 use convoy_prefix_index::{HashParams, HashVersion};
 use convoy_replication::{cluster::ReplicatedLog, sightings::SightingRoads};
 use convoy_serving::{
-    metrics::PickMetrics,
     prefix::{Prefixes, PromptQuery, PromptScratch, SightingLimits},
     published::PublishedView,
 };
@@ -68,7 +67,6 @@ fn applier(view: &View) -> SightingRoads {
         sightings_bytes_max: 128 << 20,
     };
     let mut registry = Registry::default();
-    let picks = PickMetrics::register(&mut registry);
     let settings = PrefixSettings::default();
     SightingRoads::new(
         params(),
@@ -77,7 +75,6 @@ fn applier(view: &View) -> SightingRoads {
         published,
         ReplicatedLog::default(),
         &mut registry,
-        picks,
     )
 }
 

@@ -16,7 +16,7 @@ use std::{
 
 use convoy_epp::{
     pool::{SourceMetrics, file::FileSource},
-    replica::tree::{self, DiscoverySettings, Settings},
+    replica::tree::{self, DiscoverySettings, TreeSettings},
     scrape::{self, PageLimits, ScrapeConnections, Wanted},
 };
 use convoy_picking::{
@@ -113,13 +113,14 @@ async fn measure_scraping(servers: &Servers) -> Outcome<f64> {
     for (n, port) in servers.ports.iter().enumerate() {
         writeln!(file, "- {{name: server-{n}, address: 127.0.0.1, port: '{port}'}}")?;
     }
-    let settings = Settings {
+    let settings = TreeSettings {
         connections: ScrapeConnections::new(1024),
-        pool: "bench".to_owned(),
+        pools: None,
         discovery: DiscoverySettings {
             name: "file-discovery",
             source: Arc::new(FileSource::new(file.path().to_owned(), true)),
             policies: PublishedPolicies::default(),
+            listed: tokio::sync::watch::Sender::default(),
         },
         listing: SourceMetrics::default(),
         metrics: Some(MetricsReading {

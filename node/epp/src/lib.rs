@@ -8,6 +8,10 @@ pub mod command_line;
 
 pub mod listening;
 
+pub mod directory;
+
+pub mod dispatcher;
+
 pub mod pool;
 
 pub mod scrape;

@@ -16,6 +16,10 @@ pub mod siblings;
 
 pub mod source;
 
+mod pools;
+
+mod updates;
+
 pub mod pool;
 
 pub mod policies;

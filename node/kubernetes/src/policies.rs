@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use convoy_picking::policies::{Policies, Rewrite, WeightedModel};
 
 use crate::objects::{
-    ApiObject, Criticality, InferenceModel, InferencePool, Kind, KindGroup, ModelRewrite,
-    Objective, PoolMatch, Target, Unreadable,
+    ApiObject, Criticality, InferenceModel, Kind, KindGroup, ModelRewrite, Objective, PoolMatch,
+    Target, Unreadable,
 };
 
 /// The pool that policies are wanted for.
@@ -39,6 +39,7 @@ impl PolicyObject {
             | Kind::ObjectiveV1Alpha2
             | Kind::ObjectiveExperimental
             | Kind::Pod
+            | Kind::ConfigMap
             | Kind::PoolV1
             | Kind::PoolV1Alpha2 => Self::Objective(Objective::read(kind, object)?),
         })
@@ -54,11 +55,8 @@ impl PolicyObject {
 }
 
 /// Objectives, rewrites and models, by the kind that they were read from and their names.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PolicyIndex {
-    pool: PoolIdentity,
-    /// The pool's own labels, while there is one.
-    labels: BTreeMap<String, String>,
     objects: BTreeMap<Kind, BTreeMap<String, PolicyObject>>,
 }
 
@@ -78,17 +76,6 @@ const OBJECTIVES: [Kind; 3] =
 const REWRITES: [Kind; 2] = [Kind::Rewrite, Kind::RewriteExperimental];
 
 impl PolicyIndex {
-    pub fn new(pool: PoolIdentity) -> Self {
-        Self { pool, labels: BTreeMap::new(), objects: BTreeMap::new() }
-    }
-
-    /// Takes the pool's labels. A pool that is gone leaves those that it had.
-    pub fn set_pool(&mut self, pool: Option<&InferencePool>) {
-        if let Some(pool) = pool {
-            self.labels.clone_from(&pool.labels);
-        }
-    }
-
     /// Takes everything of one kind, listed afresh.
     pub fn set(&mut self, kind: Kind, objects: Vec<PolicyObject>) {
         let named = objects.into_iter().map(|object| (object.name().to_owned(), object));
@@ -105,8 +92,21 @@ impl PolicyIndex {
         self.objects.entry(kind).or_default().remove(name);
     }
 
-    /// What is in force.
-    pub fn policies(&self) -> Policies {
+    /// What is in force for `pool`, which has these `labels`.
+    pub fn of(&self, pool: &PoolIdentity, labels: &BTreeMap<String, String>) -> Policies {
+        PoolPolicies { objects: &self.objects, pool, labels }.policies()
+    }
+}
+
+/// All objects, as one pool sees them.
+struct PoolPolicies<'a> {
+    objects: &'a BTreeMap<Kind, BTreeMap<String, PolicyObject>>,
+    pool: &'a PoolIdentity,
+    labels: &'a BTreeMap<String, String>,
+}
+
+impl PoolPolicies<'_> {
+    fn policies(&self) -> Policies {
         let mut policies = Policies::default();
         for object in OBJECTIVES.iter().flat_map(|kind| self.of(*kind)) {
             if let PolicyObject::Objective(objective) = object

@@ -62,31 +62,35 @@ impl PoolIndex {
     }
 
     fn endpoints(&self, pod: &Pod) -> Vec<ListedEndpoint> {
-        let Some(pool) = &self.pool else { return Vec::new() };
-        let Some(ip) = pod.ip else { return Vec::new() };
-        let carries = |(label, value): (&String, &String)| pod.labels.get(label) == Some(value);
-        if !pool.selector.iter().all(carries) {
-            return Vec::new();
-        }
-        let is_active =
-            |port: &u16| pod.active_ports.as_ref().is_none_or(|active| active.contains(port));
-        let ranks = pool.ports.iter().enumerate().filter(|(_, port)| is_active(port));
-        let endpoint = |(rank, &port): (usize, &u16)| {
-            let address = SocketAddr::new(ip, port);
-            ListedEndpoint {
-                key: EndpointKey {
-                    namespace: self.namespace.clone(),
-                    name: format!("{}-rank-{rank}", pod.name),
-                    address,
-                },
-                metrics_host: address.to_string(),
-                labels: pod.labels.clone(),
-                ready: pod.ready,
-                incarnation: Some(format!("{}/{}", pod.uid, restarts(pod, port))),
-            }
-        };
-        ranks.map(endpoint).collect()
+        self.pool.as_ref().map(|pool| endpoints(&self.namespace, pool, pod)).unwrap_or_default()
     }
+}
+
+/// The endpoints that `pod` has in `pool`.
+pub(crate) fn endpoints(namespace: &str, pool: &InferencePool, pod: &Pod) -> Vec<ListedEndpoint> {
+    let Some(ip) = pod.ip else { return Vec::new() };
+    let carries = |(label, value): (&String, &String)| pod.labels.get(label) == Some(value);
+    if !pool.selector.iter().all(carries) {
+        return Vec::new();
+    }
+    let is_active =
+        |port: &u16| pod.active_ports.as_ref().is_none_or(|active| active.contains(port));
+    let ranks = pool.ports.iter().enumerate().filter(|(_, port)| is_active(port));
+    let endpoint = |(rank, &port): (usize, &u16)| {
+        let address = SocketAddr::new(ip, port);
+        ListedEndpoint {
+            key: EndpointKey {
+                namespace: namespace.to_owned(),
+                name: format!("{}-rank-{rank}", pod.name),
+                address,
+            },
+            metrics_host: address.to_string(),
+            labels: pod.labels.clone(),
+            ready: pod.ready,
+            incarnation: Some(format!("{}/{}", pod.uid, restarts(pod, port))),
+        }
+    };
+    ranks.map(endpoint).collect()
 }
 
 /// How often the container that serves `port` was restarted; all of the pod's, if none declares it.

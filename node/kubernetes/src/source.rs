@@ -1,11 +1,11 @@
-//! The source: follows every kind that matters to one pool and tells what changed.
+//! The source: follows every kind that matters to one pool, or to several, and tells what changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
 };
 
-use convoy_picking::{endpoints::PoolEvent, policies::Policies};
+use convoy_picking::policies::Policies;
 use futures_util::future::join_all;
 use kube::Client;
 use tokio::sync::{mpsc, watch};
@@ -14,24 +14,29 @@ use crate::{
     objects::{InferencePool, Kind, KindGroup, Pod},
     policies::{POLICY_KINDS, PolicyIndex, PolicyObject},
     pool::PoolIndex,
+    pools,
+    updates::{FailingWatches, UPDATES_WAITING_MAX},
     watch::{Update, Watched, follow},
 };
 
-pub use crate::{policies::PoolIdentity, watch::WatchFailure};
-
-/// Updates that may be queued; beyond that, watches wait.
-const UPDATES_WAITING_MAX: usize = 256;
+pub use crate::{policies::PoolIdentity, updates::WatchUpdate, watch::WatchFailure};
 
 impl SourceSettings {
     /// The kinds that are followed.
     pub fn kinds(&self) -> Vec<Kind> {
-        let PodChoice::Pool(pool) = &self.endpoints else { return vec![Kind::Pod] };
-        [Kind::Pod, pool.group.pool_kind()].into_iter().chain(POLICY_KINDS).collect()
+        let group = match &self.endpoints {
+            PodChoice::Pool(PoolIdentity { group, .. }) | PodChoice::Pools { group, .. } => group,
+            PodChoice::Selector { .. } => return vec![Kind::Pod],
+        };
+        [Kind::Pod, group.pool_kind()].into_iter().chain(POLICY_KINDS).collect()
     }
 }
 
 /// Follows what `settings` names for ever. `tell` is called with each change, in order.
 pub async fn run(client: Client, settings: SourceSettings, tell: impl FnMut(WatchUpdate)) {
+    if let PodChoice::Pools { group, labels } = settings.endpoints {
+        return pools::run(client, settings.namespace, group, labels, tell).await;
+    }
     let (heard, mut updates) = mpsc::channel(UPDATES_WAITING_MAX);
     let (selector, selected) = watch::channel(None);
     let mut state = WatchedPool::new(&settings, selector, tell);
@@ -95,30 +100,14 @@ pub struct SourceSettings {
 pub enum PodChoice {
     /// An `InferencePool`. Objectives and rewrites that name it are followed, too.
     Pool(PoolIdentity),
+    /// Every `InferencePool` that carries `labels`, each for its own pods.
+    Pools { group: KindGroup, labels: String },
     /// The settings: there is no pool object, and so no objective or rewrite.
     Selector {
         /// Any label selector that the API server understands.
         labels: String,
         ports: Vec<u16>,
     },
-}
-
-/// What the source reports.
-#[derive(Clone, Debug, PartialEq)]
-pub enum WatchUpdate {
-    Pool(PoolEvent),
-    Policies(Policies),
-    /// The pool and its pods have been read.
-    Synced,
-    /// The pool does not exist, or no longer does.
-    PoolMissing,
-    /// This kind cannot be watched. What was known of it stays in force.
-    Failing {
-        kind: Kind,
-        failure: WatchFailure,
-    },
-    /// This kind can be watched again.
-    Recovered(Kind),
 }
 
 /// What the watches send to [`WatchedPool`].
@@ -132,6 +121,9 @@ pub(crate) enum Heard {
 /// Everything that the watches have reported. It does no I/O, and calls `tell` with each change.
 pub(crate) struct WatchedPool<T> {
     pool: PoolIndex,
+    identity: PoolIdentity,
+    /// The pool's own labels. A pool that is gone leaves those that it had.
+    labels: BTreeMap<String, String>,
     policies: PolicyIndex,
     /// `None` until they were told.
     in_force: Option<Policies>,
@@ -143,7 +135,7 @@ pub(crate) struct WatchedPool<T> {
     pods_listed: bool,
     synced: bool,
     missing_told: bool,
-    failing: BTreeMap<Kind, WatchFailure>,
+    failing: FailingWatches,
     tell: T,
 }
 
@@ -156,6 +148,7 @@ impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
         let mut pool = PoolIndex::new(settings.namespace.clone());
         let identity = match &settings.endpoints {
             PodChoice::Pool(identity) => identity.clone(),
+            PodChoice::Pools { group, .. } => PoolIdentity { group: *group, name: String::new() },
             PodChoice::Selector { labels, ports } => {
                 // The server selects. No pod is known yet, so the event says nothing.
                 let selected = InferencePool { ports: ports.clone(), ..InferencePool::default() };
@@ -166,14 +159,16 @@ impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
         };
         Self {
             pool,
-            policies: PolicyIndex::new(identity),
+            identity,
+            labels: BTreeMap::new(),
+            policies: PolicyIndex::default(),
             in_force: None,
             policies_awaited: POLICY_KINDS.into(),
             selector,
             pods_listed: false,
             synced: false,
             missing_told: false,
-            failing: BTreeMap::new(),
+            failing: FailingWatches::default(),
             tell,
         }
     }
@@ -201,7 +196,9 @@ impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
         if pool.is_some() {
             self.missing_told = false;
         }
-        self.policies.set_pool(pool.as_ref());
+        if let Some(pool) = &pool {
+            self.labels.clone_from(&pool.labels);
+        }
         let selector = pool.as_ref().map(InferencePool::label_selector);
         if let Some(event) = self.pool.set_pool(pool) {
             (self.tell)(WatchUpdate::Pool(event));
@@ -256,7 +253,7 @@ impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
         if !self.policies_awaited.is_empty() {
             return;
         }
-        let policies = self.policies.policies();
+        let policies = self.policies.of(&self.identity, &self.labels);
         if self.in_force.as_ref() != Some(&policies) {
             self.in_force = Some(policies.clone());
             (self.tell)(WatchUpdate::Policies(policies));
@@ -270,18 +267,11 @@ impl<T: FnMut(WatchUpdate)> WatchedPool<T> {
         }
     }
 
-    /// Reports a failure once, until its code changes.
     fn on_failure(&mut self, kind: Kind, failure: WatchFailure) {
-        let known = self.failing.insert(kind, failure.clone());
-        if known.is_none_or(|known| known.code != failure.code) {
-            (self.tell)(WatchUpdate::Failing { kind, failure });
-        }
+        self.failing.failed(kind, failure).into_iter().for_each(&mut self.tell);
     }
 
-    /// A list alone does not show that watches work.
     fn on_watching(&mut self, kind: Kind) {
-        if self.failing.remove(&kind).is_some() {
-            (self.tell)(WatchUpdate::Recovered(kind));
-        }
+        self.failing.watching(kind).into_iter().for_each(&mut self.tell);
     }
 }

@@ -6,6 +6,7 @@ mod endpoints;
 mod faults;
 mod followed;
 mod policies;
+mod pools;
 mod repeats;
 mod siblings;
 

@@ -140,7 +140,10 @@ pub enum PluginRole {
     /// How model servers are asked for their models.
     ModelsSource(MetricsSource),
     /// Answers clients that ask which models there are.
-    ModelsResponder,
+    ModelsResponder {
+        /// Whether the answer has the models of all pools that the replica serves.
+        all_pools: bool,
+    },
     Parser(Parser),
     /// Adds labels of the endpoint that answers to the response: headers, each with its label.
     LabelHeaders(Vec<(String, String)>),

@@ -1,4 +1,7 @@
 //! Bounds on what connections and streams may hold, over the whole process.
+//!
+//! Several pools divide the bounds on streams and on bodies. One half of each is there for whichever pool needs it; the other
+//! half is reserved in equal parts, so that no pool can take another's room.
 
 use std::sync::{
     Arc,
@@ -28,6 +31,14 @@ pub struct Bounds {
     transit: Budget,
     streams: AtomicU32,
     bodies_bytes: AtomicU64,
+    pools: AtomicU64,
+}
+
+/// What one of several pools holds.
+#[derive(Debug, Default)]
+pub struct PoolShare {
+    streams: AtomicU64,
+    bodies_bytes: AtomicU64,
 }
 
 /// Permission for one connection. Dropping it makes room for another.
@@ -42,6 +53,7 @@ impl Bounds {
             connections: Arc::default(),
             streams: AtomicU32::new(0),
             bodies_bytes: AtomicU64::new(0),
+            pools: AtomicU64::new(1),
         }
     }
 
@@ -74,12 +86,28 @@ impl Bounds {
     }
 
     /// Counts a stream until [`Self::stream_closed`]; false, without counting it, at the bound.
-    pub(crate) fn admit_stream(&self) -> bool {
-        let has_room = self.streams.fetch_add(1, Ordering::Relaxed) < self.limits.streams_max;
+    pub(crate) fn admit_stream(&self, share: Option<&PoolShare>) -> bool {
+        let all = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
+        let own = share.map(|share| share.streams.fetch_add(1, Ordering::Relaxed) + 1);
+        let has_room = self.fits(all.into(), own, self.limits.streams_max.into());
         if !has_room {
-            self.stream_closed();
+            self.stream_closed(share);
         }
         has_room
+    }
+
+    /// Sets how many pools divide the bounds.
+    pub(crate) fn divide_among(&self, pools: usize) {
+        self.pools.store(pools as u64, Ordering::Relaxed);
+    }
+
+    /// Whether `all` pools together may hold so much, of which one holds its `own`.
+    fn fits(&self, all: u64, own: Option<u64>, max: u64) -> bool {
+        let is_reserved = |own| {
+            let pools = self.pools.load(Ordering::Relaxed);
+            pools <= 1 || own <= (max / 2 / pools).max(1)
+        };
+        all <= max / 2 || (all <= max && own.is_none_or(is_reserved))
     }
 
     /// Connections that are open.
@@ -97,20 +125,22 @@ impl Bounds {
         self.streams.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn stream_closed(&self) {
+    pub(crate) fn stream_closed(&self, share: Option<&PoolShare>) {
+        if let Some(share) = share {
+            share.streams.fetch_sub(1, Ordering::Relaxed);
+        }
         self.streams.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Changes what one stream holds from `before` to `after` bytes; false if all streams together
     /// now hold too much.
-    pub fn held(&self, before: usize, after: usize) -> bool {
-        if after < before {
-            self.bodies_bytes.fetch_sub((before - after) as u64, Ordering::Relaxed);
-            return true;
-        }
-        let grown = (after - before) as u64;
-        self.bodies_bytes.fetch_add(grown, Ordering::Relaxed) + grown
-            <= self.limits.bodies_bytes_max
+    pub(crate) fn held(&self, share: Option<&PoolShare>, before: usize, after: usize) -> bool {
+        // Adding a difference that has wrapped around subtracts.
+        let change = (after as u64).wrapping_sub(before as u64);
+        let add =
+            |bytes: &AtomicU64| bytes.fetch_add(change, Ordering::Relaxed).wrapping_add(change);
+        let (all, own) = (add(&self.bodies_bytes), share.map(|share| add(&share.bodies_bytes)));
+        after <= before || self.fits(all, own, self.limits.bodies_bytes_max)
     }
 }
 
@@ -147,10 +177,10 @@ mod tests {
     #[test]
     fn a_refused_stream_takes_no_room() {
         let bounds = bounds();
-        assert_eq!([(); 3].map(|()| bounds.admit_stream()), [true, false, false]);
+        assert_eq!([(); 3].map(|()| bounds.admit_stream(None)), [true, false, false]);
         assert_eq!(bounds.streams(), 1);
-        bounds.stream_closed();
-        assert!(bounds.admit_stream());
+        bounds.stream_closed(None);
+        assert!(bounds.admit_stream(None));
     }
 
     #[test]
@@ -163,5 +193,27 @@ mod tests {
             bounds.connections_are_scarce()
         });
         assert_eq!(scarce, [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_flooded_pool_leaves_the_others_their_parts() {
+        let bounds = Bounds::new(ConnectionLimits {
+            connections_max: 1,
+            transit_bytes_max: 1,
+            streams_max: 80,
+            body_bytes_max: 800,
+            bodies_bytes_max: 800,
+        });
+        let pools: [PoolShare; 4] = Default::default();
+        bounds.divide_among(pools.len());
+        let streams = |pool| (0..100).filter(|_| bounds.admit_stream(Some(pool))).count();
+        assert_eq!(pools.each_ref().map(streams), [40, 10, 10, 10]);
+        let [flooded, quiet, ..] = pools.each_ref().map(Some);
+        assert!(bounds.held(flooded, 0, 400) && !bounds.held(flooded, 400, 401));
+        assert!(bounds.held(quiet, 0, 100) && !bounds.held(quiet, 100, 101));
+        assert!(
+            bounds.held(flooded, 401, 0) && bounds.held(quiet, 101, 400),
+            "what was left is free"
+        );
     }
 }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use convoy_picking::{
-    endpoints::{EndpointKey, InFlight, Load, Member, PoolEndpoint, Sample, View},
+    endpoints::{
+        EndpointKey, InFlight, Load, Member, PickerService, PoolConfiguration, PoolEndpoint,
+        Sample, View,
+    },
     settings::PrefixSettings,
 };
 use convoy_prefix_index::{BlockHash, HashParams, HashVersion, Parameters};
@@ -11,7 +14,8 @@ use convoy_system::clock;
 use prometheus_client::registry::Registry;
 
 use crate::{
-    metrics::PickMetrics,
+    extproc::PoolService,
+    pools::{ConfigurationInForce, ServedPool},
     prefix::{PrefixMetrics, Prefixes, SightingLimits},
     published::TokenLengths,
 };
@@ -75,8 +79,26 @@ pub fn parameters(memberships_max: u64) -> Parameters {
 
 /// An empty prefix index that no actor keeps.
 pub fn prefixes(settings: PrefixSettings, limits: SightingLimits) -> Prefixes {
-    let mut registry = Registry::default();
-    let picks = PickMetrics::register(&mut registry);
-    let metrics = PrefixMetrics::register(&mut registry, picks);
+    let metrics = PrefixMetrics::register(&mut Registry::default());
     Prefixes::new(parameters(1).hash, settings, limits, metrics, TokenLengths::default())
+}
+
+/// `service` among published pools.
+pub fn served(service: PoolService) -> ServedPool {
+    let wanted = PoolConfiguration::Unreadable(String::new());
+    let configuration = ConfigurationInForce {
+        origin: String::new(),
+        text: "".into(),
+        digest: None,
+        wanted,
+        refusal: None,
+    };
+    ServedPool {
+        service: Arc::new(service),
+        picker: PickerService::default(),
+        addresses: [].into(),
+        configuration,
+        metrics: Arc::default(),
+        configured_metrics: Arc::default(),
+    }
 }

@@ -4,6 +4,8 @@ pub mod server;
 
 pub mod accept;
 
+pub mod pools;
+
 pub mod extproc;
 
 pub mod tenants;

@@ -4,6 +4,7 @@ mod gateway;
 mod inside;
 mod messages;
 mod picker;
+mod pools;
 mod raw;
 
 mod failing;

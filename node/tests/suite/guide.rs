@@ -38,7 +38,7 @@ fn every_example_can_be_used() {
     let blocks: Vec<_> = blocks.filter_map(|block| block.split("```").next()).collect();
     for block in &blocks {
         if block.starts_with("endpoints:") {
-            assert!(!list::parse(block).unwrap().0.is_empty());
+            assert!(!list::parse(block).unwrap().endpoints.is_empty());
         } else if block.starts_with("plugins:") {
             // The other plugins are left out.
             let expected = ["no plugin scores endpoints, so requests go to any that is ready"];

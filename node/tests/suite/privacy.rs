@@ -21,11 +21,11 @@ use convoy_replication::{cluster, sightings::SightingRoads};
 use convoy_serving::{
     bounds,
     extproc::{
-        Behaviour, Exchange, Flow, RecentPicks, ResponseObservation, Service, ThreadContext,
+        Behaviour, Exchange, Flow, PoolService, ProcessService, RecentPicks, ResponseObservation,
+        ThreadContext,
     },
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
     prefix::SightingLimits,
-    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
+    published::PublishedView,
 };
 use convoy_supervision::{Policy, Supervisor};
 use convoy_system::clock;
@@ -90,7 +90,6 @@ fn world() -> (World, Vec<convoy_supervision::ChildSpec>) {
         sightings_bytes_max: 1 << 16,
     };
     let params = HashParams::new([1; 16], settings.block_bytes(), HashVersion::V1).unwrap();
-    let picks = PickMetrics::register(&mut registry);
     let sighted = SightingRoads::new(
         params,
         settings,
@@ -98,7 +97,6 @@ fn world() -> (World, Vec<convoy_supervision::ChildSpec>) {
         view.clone(),
         cluster::ReplicatedLog::default(),
         &mut registry,
-        picks.clone(),
     );
     let most = bounds::ConnectionLimits {
         body_bytes_max: 20_000,
@@ -107,29 +105,20 @@ fn world() -> (World, Vec<convoy_supervision::ChildSpec>) {
         connections_max: 1,
         transit_bytes_max: 1 << 20,
     };
-    let service = Service {
-        speeds: PublishedSpeeds::default(),
-        view: view.clone(),
-        config: checked,
+    let bounds = bounds::Bounds::new(most);
+    let process = Arc::new(ProcessService::new(bounds, None, &mut registry));
+    let behaviour = Behaviour {
+        load_age_max: Duration::from_secs(2),
+        observation: ResponseObservation::Full,
+        request_deadline: Duration::from_secs(10),
+        apply_subset: true,
+        emit_scores: true,
+        report_served: true,
+    };
+    let service = PoolService {
         prefixes: Some(sighted.prefixes()),
-        behaviour: Behaviour {
-            load_age_max: Duration::from_secs(2),
-            observation: ResponseObservation::Full,
-            request_deadline: Duration::from_secs(10),
-            apply_subset: true,
-            emit_scores: true,
-            report_served: true,
-        },
-        bounds: bounds::Bounds::new(most),
-        streams: StreamMetrics::register(&mut registry),
-        picks,
-        policies: PublishedPolicies::default(),
-        queue: None,
-        tenants: None,
-        models: None,
         recent_picks: RecentPicks::kept(),
-        traces: None,
-        requests: RequestMetrics::register(&mut registry),
+        ..PoolService::new(String::new(), process, view.clone(), checked, behaviour, &mut registry)
     };
     let context = ThreadContext::new(Arc::new(service), fastrand::Rng::with_seed(1));
     (World { view, registry, context }, sighted.children(Policy::ESSENTIAL))

@@ -17,6 +17,6 @@ mod status;
 
 pub use status::{
     ActorStatus, BoundStatus, ClusterStatus, EndpointStatus, IndexStatus, MemberStatus,
-    OverlayStatus, ProblemStatus, ReplicaStatus, Role, SetAsideReason, StatusReport,
+    OverlayStatus, PoolStatus, ProblemStatus, ReplicaStatus, Role, SetAsideReason, StatusReport,
     TrafficFigures,
 };

@@ -26,6 +26,9 @@ pub struct PickReport {
     /// The replica that picked; empty if it is older than this field.
     #[serde(default)]
     pub replica: String,
+    /// Of a replica that serves several pools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
     /// The number of the pick on that replica.
     pub number: u64,
     pub request_id: String,

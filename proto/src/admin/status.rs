@@ -48,6 +48,26 @@ pub struct StatusReport {
     /// In the order of their names.
     pub endpoints: Vec<EndpointStatus>,
     pub actors: Vec<ActorStatus>,
+    /// Of a replica that serves several pools, unless the status is that of one of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pools: Option<Vec<PoolStatus>>,
+}
+
+/// One of several pools, in a few words.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct PoolStatus {
+    pub name: String,
+    /// What gateways call to reach it.
+    pub service: String,
+    /// Where the configuration in force was read.
+    pub configuration: String,
+    pub endpoints: u64,
+    pub endpoints_ready: u64,
+    /// Requests in its queue, on all replicas.
+    pub waiting: u64,
+    pub traffic: TrafficFigures,
+    /// The kinds of its problems.
+    pub kinds: Vec<String>,
 }
 
 /// A replica in its own words.

@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use convoy_http2::StreamId;
 use convoy_proto::ext_proc::processing_request::Request;
 use convoy_serving::{
-    extproc::{CallingGateway, Exchange, Flow, Service, ThreadContext},
+    extproc::{Exchange, Flow, PoolService, ThreadContext},
     queue::{QueueVerdict, ReplyAddress},
 };
 use convoy_system::clock;
@@ -59,7 +59,7 @@ impl DelayedRequest {
 }
 
 impl ClientContext {
-    pub(super) fn new(service: &Arc<Service>) -> Self {
+    pub(super) fn new(service: &Arc<PoolService>) -> Self {
         Self(ThreadContext::new(Arc::clone(service), fastrand::Rng::new()))
     }
 }
@@ -73,7 +73,7 @@ impl StreamedRequest {
         is_counted: bool,
         ClientContext(context): &mut ClientContext,
     ) -> io::Result<SentRequest> {
-        let mut exchange = Exchange::open(CallingGateway::default(), context, clock::now());
+        let mut exchange = Exchange::open(context, clock::now());
         let answered = exchanged(&mut exchange, context, request(&streamed_body(&prompt)));
         let (mut parts, flow) = answered.map_err(io::Error::other)?;
         let (connection, verdict) = mpsc::unbounded_channel();

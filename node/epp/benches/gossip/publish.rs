@@ -21,7 +21,8 @@ const VIEWS: u32 = 1000;
 
 pub(crate) async fn publish(endpoints: u32) -> Outcome<()> {
     let published = PublishedView::new();
-    let arguments = book::Arguments { published: published.clone(), ..book::Arguments::default() };
+    let arguments =
+        book::BookArguments { published: published.clone(), ..book::BookArguments::default() };
     book::seed(&arguments, (0..endpoints).map(listed).collect());
     let (actor, _) = Actor::spawn(None, EndpointBook, arguments).await?;
     let facts = Intake::new(64);

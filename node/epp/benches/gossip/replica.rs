@@ -5,7 +5,7 @@ use std::{io::Write as _, net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use convoy_epp::{
     pool::{SourceMetrics, file::FileSource},
-    replica::tree::{self, ActorTree, DiscoverySettings, Settings},
+    replica::tree::{self, ActorTree, DiscoverySettings, TreeSettings},
     scrape,
 };
 use convoy_picking::{
@@ -120,12 +120,13 @@ async fn replica(
         let (ip, port) = (address.ip(), address.port());
         writeln!(file, "- {{name: server-{n}, address: {ip}, port: '{port}'}}")?;
     }
-    let settings = Settings {
-        pool: "bench".to_owned(),
+    let settings = TreeSettings {
+        pools: None,
         discovery: DiscoverySettings {
             name: "file-discovery",
             source: Arc::new(FileSource::new(file.path().to_owned(), true)),
             policies: PublishedPolicies::default(),
+            listed: tokio::sync::watch::Sender::default(),
         },
         listing: SourceMetrics::default(),
         metrics: Some(MetricsReading {

@@ -6,9 +6,13 @@
 //! Publishes: its last look, and one gauge for each kind of problem.
 //! Restarts: without state; lasting problems are logged again.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use convoy_proto::admin::ProblemStatus;
+use convoy_serving::pools::ServedPool;
 use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::clock;
 use prometheus_client::{
@@ -20,9 +24,9 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::{
     Sources,
-    attention::{Problem, entries, kinds},
-    gather::{ClusterLook, LOOK_TOPIC, ReplicaLook},
-    traffic::{EndpointTrafficMetrics, LOOK_INTERVAL, TrafficJudge, TrafficSums, TrafficWindow},
+    attention::{Problem, kinds},
+    gather::{ClusterLook, LOOK_TOPIC, PoolLook, ReplicaLook},
+    traffic::{LOOK_INTERVAL, TrafficJudge, TrafficSums, TrafficWindow},
 };
 
 /// Looks of a replica that starts, whose problems are over in a moment.
@@ -53,8 +57,13 @@ impl AttentionMetrics {
     fn show(&self, problems: &[Problem]) {
         for kind in kinds::ALL {
             let count = problems.iter().filter(|problem| problem.kind == kind).count();
-            let gauge = self.0.get_or_create(&ByKind { kind: kind.name });
-            gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
+            let labels = ByKind { kind: kind.name };
+            // Most replicas have one pool with one configuration, and cannot have these.
+            let is_rare = [&kinds::POOL_UNREACHABLE, &kinds::CONFIGURATION_REFUSED].contains(&kind);
+            if is_rare && count == 0 && self.0.get(&labels).is_none() {
+                continue;
+            }
+            self.0.get_or_create(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
     }
 }
@@ -64,11 +73,10 @@ pub fn watcher(sources: Sources, registry: &mut Registry) -> ChildSpec {
     let sources = Arc::new(sources);
     // The log is one of the sources, and must not keep them.
     let reported = Arc::downgrade(&sources);
-    let report = move |topic: &[u8]| reported.upgrade()?.report_on(topic, clock::now());
+    let report = move |topic: &[u8]| reported.upgrade()?.current().report_on(topic, clock::now());
     sources.log.report_with(Arc::new(report));
     let metrics = AttentionMetrics::default();
     metrics.register(registry);
-    registry.register_collector(Box::new(EndpointTrafficMetrics(sources.service.view.clone())));
     let watch = move || watch(Arc::clone(&sources), metrics.clone());
     ChildSpec::worker("attention-watcher", Policy::ONE_OF_MANY, watch)
 }
@@ -76,47 +84,65 @@ pub fn watcher(sources: Sources, registry: &mut Registry) -> ChildSpec {
 async fn watch(sources: Arc<Sources>, metrics: AttentionMetrics) {
     let (mut looks, mut logged) = (interval(LOOK_INTERVAL), BTreeSet::new());
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut judge = TrafficJudge::default();
+    let mut judges = Judges::new();
     for number in 0..u64::MAX {
         looks.tick().await;
-        let (looked, others) = (Arc::clone(&sources), sources.ask_others(LOOK_TOPIC).await);
+        let others = sources.ask_others(LOOK_TOPIC).await;
+        let looked = sources.current();
         let inquiry = if number < STARTING_LOOKS {
             None
         } else {
             Some(sources.inquire_siblings(clock::now()).await)
         };
         let found = tokio::task::spawn_blocking(move || {
-            looked.look.0.store(Arc::new(look(&looked, &mut judge, others)));
-            (judge, inquiry.map(|inquiry| looked.problems(&inquiry, clock::now())))
+            looked.look.0.store(Arc::new(look(&looked, &mut judges, others)));
+            let now = clock::now();
+            (
+                judges,
+                inquiry
+                    .map(|inquiry| looked.with_those_of_pools(looked.problems(&inquiry, now), now)),
+            )
         });
         let problems;
-        (judge, problems) = found.await.unwrap_or_default();
+        (judges, problems) = found.await.unwrap_or_default();
         if let Some(problems) = problems {
-            metrics.show(&problems);
-            logged = log(&entries(problems, sources.in_kubernetes), &logged);
+            metrics.show(&problems.problems);
+            logged = log(&problems.entries, &logged);
         }
     }
 }
 
-fn look(
-    sources: &Sources,
-    judge: &mut TrafficJudge,
-    mut replicas: Vec<ReplicaLook>,
-) -> ClusterLook {
-    let (service, view) = (&sources.service, sources.service.view.load_full());
-    let own = ReplicaLook {
-        name: sources.replica.clone(),
-        configuration: sources.configuration,
-        log_trouble: sources.log.location().problem(),
-        window: judge.record(&view, TrafficSums(service.streams.faults().collect())),
+/// By the name of each of several pools; `None` for the common one.
+type Judges = BTreeMap<Option<String>, TrafficJudge>;
+
+fn look(sources: &Sources, judges: &mut Judges, mut replicas: Vec<ReplicaLook>) -> ClusterLook {
+    let (pools, mut before) = (sources.pools.load_full(), std::mem::take(judges));
+    let mut look_at = |name: Option<&str>, pool: &ServedPool| {
+        // Endpoints are compared with those of their own pool alone.
+        let is_compared = name.is_some() || pools.named.is_none();
+        let view = if is_compared { pool.service.view.load_full() } else { Arc::default() };
+        let key = name.map(str::to_owned);
+        let mut judge = before.remove(&key).unwrap_or_default();
+        let own = judge.record(&view, TrafficSums(pool.service.streams.faults().collect()));
+        let others = replicas.iter().filter_map(|replica| Some(&replica.of(name)?.window));
+        let findings =
+            judge.judge(&view, &TrafficWindow::sum(others.chain([&own])), may_pile_up(pool));
+        judges.insert(key, judge);
+        (PoolLook { configuration: pool.configuration.digest, window: own }, findings)
     };
-    replicas.insert(0, own);
-    let window = TrafficWindow::sum(replicas.iter().map(|replica| &replica.window));
-    // With several profiles, an idle endpoint may be one for other requests.
-    let may_pile_up = match service.config.scheduler.profiles() {
-        [only] => only.scorers.iter().any(|weighted| !weighted.scorer.plugin.goes_by_cost()),
-        _ => false,
-    };
+    let (common, traffic) = look_at(None, &pools.common);
+    let (own, found) = pools
+        .named
+        .iter()
+        .flatten()
+        .map(|pool| {
+            let name = &pool.service.name;
+            let (own, findings) = look_at(Some(name), pool);
+            ((name.clone(), own), (name.clone(), findings))
+        })
+        .unzip();
+    let (name, log_trouble) = (sources.replica.clone(), sources.log.location().problem());
+    replicas.insert(0, ReplicaLook { name, log_trouble, common, pools: own });
     let cluster = sources.log.view();
     let is_whole = cluster.led
         && cluster.silent.is_empty()
@@ -124,7 +150,16 @@ fn look(
         && cluster.replicas.iter().all(|replica| replica.alive);
     let grace_looks =
         if is_whole { GRACE_LOOKS } else { sources.look.0.load().grace_looks.saturating_sub(1) };
-    ClusterLook { traffic: judge.judge(&view, &window, may_pile_up), replicas, grace_looks }
+    ClusterLook { replicas, traffic, pools: found, grace_looks }
+}
+
+/// Whether the pool's scorers can prefer a queue to an idle endpoint.
+fn may_pile_up(pool: &ServedPool) -> bool {
+    match pool.service.config.scheduler.profiles() {
+        [only] => only.scorers.iter().any(|weighted| !weighted.scorer.plugin.goes_by_cost()),
+        // With several profiles, an idle endpoint may be one for other requests.
+        _ => false,
+    }
 }
 
 /// Logs the kinds of problems that have begun or ended since those `logged`, and returns those that last.

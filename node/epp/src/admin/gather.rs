@@ -1,7 +1,8 @@
 //! Builds the status from published snapshots.
 
 use std::{
-    sync::Arc,
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -25,7 +26,8 @@ use convoy_replication::{
     gossip,
 };
 use convoy_serving::{
-    extproc::{ResponseObservation, Service},
+    extproc::ResponseObservation,
+    pools::{PublishedPools, ServedPool},
     prefix::Prefixes,
     readiness::{LifePhase, Readiness},
 };
@@ -33,7 +35,7 @@ use convoy_system::version;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    attention::{Facts, Problem, entries, problems},
+    attention::{Facts, Problem, problems},
     history::History,
     traffic::{TrafficFindings, TrafficWindow},
 };
@@ -42,15 +44,18 @@ use crate::{
     scrape::ScrapeConnections,
 };
 
-/// The snapshots and counters that answers are built from.
+/// The snapshots and counters that answers are built from. [`Sources::about`] gives them as they are now, for one pool.
 #[derive(Clone, Debug)]
 pub struct Sources {
     /// This replica's name.
     pub replica: String,
-    pub pool: String,
+    /// The name of the only pool, if it has one.
+    pub pool_name: String,
+    pub pools: PublishedPools,
     pub started_at: Instant,
     pub readiness: Readiness,
-    pub service: Arc<Service>,
+    /// The pool that answers are about. The common one stands for all.
+    pub pool: Arc<ServedPool>,
     pub log: ReplicatedLog,
     /// Replicas beside this one that are no peers of it, if it has no peers.
     pub siblings: Option<SiblingReplicas>,
@@ -60,8 +65,6 @@ pub struct Sources {
     pub listing: SourceMetrics,
     pub limits: ProcessLimits,
     pub look: PublishedLook,
-    /// A digest of the configuration, the same on replicas that have the same one.
-    pub configuration: Option<u64>,
     /// The process runs in a pod.
     pub in_kubernetes: bool,
 }
@@ -125,10 +128,10 @@ impl Sources {
 
     pub(super) fn status(&self, inquiry: &StatusInquiry, now: Instant) -> StatusReport {
         let status = self.report_without_problems(inquiry, now);
-        let problems = problems(&status, &self.facts(&status, inquiry.siblings, now));
-        let problems = entries(problems, self.in_kubernetes);
+        let found = self.with_those_of_pools(self.problems_of(&status, inquiry, now), now);
+        let problems = found.entries;
         let attention = problems.iter().map(|problem| problem.what.clone()).collect();
-        let mut status = StatusReport { attention, problems, ..status };
+        let mut status = StatusReport { attention, problems, pools: found.pools, ..status };
         status.members = [member(&status)].into_iter().chain(inquiry.others.clone()).collect();
         status.members.sort_by(|a, b| a.replica.cmp(&b.replica));
         status
@@ -141,8 +144,8 @@ impl Sources {
             LOOK_TOPIC => serde_json::to_vec(self.look.0.load().replicas.first()?),
             _ => {
                 let request_id = str::from_utf8(topic).ok()?.strip_prefix(PICKS_TOPIC)?;
-                serde_json::to_vec(&self.report(
-                    &self.service.recent_picks.of_request(request_id),
+                serde_json::to_vec(&self.picks(
+                    |picks| picks.of_request(request_id),
                     Vec::new(),
                     now,
                 ))
@@ -153,28 +156,39 @@ impl Sources {
 
     /// The problems alone, for the attention watcher.
     pub(super) fn problems(&self, inquiry: &StatusInquiry, now: Instant) -> Vec<Problem> {
-        let status = self.report_without_problems(inquiry, now);
-        problems(&status, &self.facts(&status, inquiry.siblings, now))
+        self.problems_of(&self.report_without_problems(inquiry, now), inquiry, now)
+    }
+
+    fn problems_of(
+        &self,
+        status: &StatusReport,
+        inquiry: &StatusInquiry,
+        now: Instant,
+    ) -> Vec<Problem> {
+        problems(status, &self.facts(&status.endpoints, inquiry.siblings, now))
     }
 
     fn report_without_problems(&self, inquiry: &StatusInquiry, now: Instant) -> StatusReport {
         let digested = inquiry.digested;
-        let prefixes = self.service.prefixes.as_ref();
+        let pools = self.pools.load();
+        let prefixes = pools.served().iter().find_map(|pool| pool.service.prefixes.as_ref());
         let index = prefixes.map(Prefixes::statistics).unwrap_or_default();
         let entries = prefixes.map_or(0, |prefixes| prefixes.overlay().memberships);
         let pending = prefixes.map_or(0, Prefixes::pending) as u64;
         let look = self.look.0.load();
+        let traffic = look.traffic(self.name());
         let actors = self.actors.all().into_iter();
         StatusReport {
             replica: self.replica.clone(),
             version: version::VERSION.to_owned(),
-            pool: self.pool.clone(),
+            pool: self.name().unwrap_or(&self.pool_name).to_owned(),
+            pools: None,
             uptime_s: now.saturating_duration_since(self.started_at).as_secs(),
             ready: self.readiness.phase() == LifePhase::Serving,
             attention: Vec::new(),
             problems: Vec::new(),
-            blind_spots: self.blind_spots(&look.traffic),
-            traffic: look.traffic.pool,
+            blind_spots: self.blind_spots(traffic),
+            traffic: traffic.pool,
             bounds: self.bounds(index.bytes),
             members: Vec::new(),
             cluster: self.cluster(digested),
@@ -186,7 +200,7 @@ impl Sources {
             overlay: OverlayStatus { entries, pending },
             queue: self.queue_status(now),
             list_refused: self.listing.is_refused(),
-            endpoints: self.endpoints(&look.traffic, now),
+            endpoints: self.endpoints(traffic, now),
             actors: actors
                 .map(|(name, restarts)| ActorStatus { name: name.to_owned(), restarts })
                 .collect(),
@@ -194,7 +208,7 @@ impl Sources {
     }
 
     fn blind_spots(&self, traffic: &TrafficFindings) -> Vec<String> {
-        let unobserved = match self.service.behaviour.observation {
+        let unobserved = match self.pool.service.behaviour.observation {
             ResponseObservation::Full => None,
             ResponseObservation::Some(_) => {
                 Some("errors and times of the responses that --response-observation leaves out")
@@ -260,8 +274,8 @@ impl Sources {
         }
     }
 
-    fn endpoints(&self, traffic: &TrafficFindings, now: Instant) -> Vec<EndpointStatus> {
-        let (view, seen) = (self.service.view.load_full(), self.gossip.status());
+    pub(super) fn endpoints(&self, traffic: &TrafficFindings, now: Instant) -> Vec<EndpointStatus> {
+        let (view, seen) = (self.pool.service.view.load_full(), self.gossip.status());
         view.members.iter().map(|member| self.endpoint(member, &seen, traffic, now)).collect()
     }
 
@@ -274,7 +288,7 @@ impl Sources {
     ) -> EndpointStatus {
         let age =
             member.sample.as_ref().map(|sample| now.saturating_duration_since(sample.sampled_at));
-        let load = member.load(now, self.service.behaviour.load_age_max);
+        let load = member.load(now, self.pool.service.behaviour.load_age_max);
         // A replica without contact to others reads the metrics of all endpoints.
         let owner = if seen.replicas.is_empty() {
             member.ready.then(|| self.replica.clone())
@@ -283,7 +297,7 @@ impl Sources {
             seen.and_then(|seen| seen.owner.as_ref()).map(ToString::to_string)
         };
         let address = member.endpoint.key.address;
-        let set_aside = set_aside(member, now, self.service.behaviour.load_age_max);
+        let set_aside = set_aside(member, now, self.pool.service.behaviour.load_age_max);
         // That it is not ready, or gone, says more than its last requests.
         let is_there = member.ready && set_aside != Some(SetAsideReason::Gone);
         let problem = traffic.of_endpoints.get(&address).filter(|_| is_there);
@@ -333,18 +347,27 @@ fn hexadecimal(digest: MachineDigest) -> String {
 
 impl Sources {
     /// Gathers what problems are derived from, besides the status.
-    fn facts(&self, status: &StatusReport, siblings: usize, now: Instant) -> Facts {
+    pub(super) fn facts(
+        &self,
+        endpoints: &[EndpointStatus],
+        siblings: usize,
+        now: Instant,
+    ) -> Facts {
         let (view, published) = (self.log.view(), self.log.published());
         let silent = view.silent.iter().map(|one| (one.address.to_string(), one.why.clone()));
         let refusals = self.log.links().map(|links| links.refusals(now));
         let scrapes = &self.limits.scrapes;
-        let age_max_ms = self.service.behaviour.load_age_max.as_millis();
+        let age_max_ms = self.pool.service.behaviour.load_age_max.as_millis();
         let look = self.look.0.load();
-        let troubled = status.endpoints.iter().filter(|endpoint| endpoint.problem.is_some());
-        let of_endpoints = troubled.filter_map(|one| look.traffic.of_endpoints.get(&one.address));
+        let traffic = look.traffic(self.name());
+        let troubled = endpoints.iter().filter(|endpoint| endpoint.problem.is_some());
+        let of_endpoints = troubled.filter_map(|one| traffic.of_endpoints.get(&one.address));
         let (all, others) = (look.replicas.iter(), look.replicas.iter().skip(1));
         Facts {
             siblings,
+            is_of_all_pools: self.is_of_all_pools(),
+            configuration_refused: self.pool.configuration.refusal.clone(),
+            unreachable: self.unreachable(now),
             late_loads_ms: age_max_ms..4 * age_max_ms,
             was_whole: 0 < look.grace_looks,
             silent: silent.collect(),
@@ -354,21 +377,21 @@ impl Sources {
             unheard: self.listing.unheard(),
             objectives: self.unknown_objectives(),
             scrapes_max: scrapes.take_turns().then(|| scrapes.connections_max()),
-            merged: self.service.requests.merged(),
-            of_traffic: of_endpoints.chain(&look.traffic.of_gateways).cloned().collect(),
+            merged: self.pool.service.requests.merged(),
+            of_traffic: of_endpoints.chain(&traffic.of_gateways).cloned().collect(),
             log_troubles: others
                 .filter_map(|one| Some((one.name.clone(), one.log_trouble.clone()?)))
                 .collect(),
             configurations: all
-                .filter_map(|one| Some((one.name.clone(), one.configuration?)))
+                .filter_map(|one| Some((one.name.clone(), one.of(self.name())?.configuration?)))
                 .collect(),
         }
     }
 
     /// The models that the configuration gives an objective that does not exist, each with that objective's name.
     fn unknown_objectives(&self) -> Vec<(String, String)> {
-        let policies = self.service.policies.load();
-        let named = self.service.config.model_objectives.iter();
+        let policies = self.pool.service.policies.load();
+        let named = self.pool.service.config.model_objectives.iter();
         let unknown = named.filter(|(_, objective)| !policies.has_objective(objective));
         unknown.map(|(model, objective)| (model.clone(), objective.clone())).collect()
     }
@@ -385,7 +408,10 @@ pub struct PublishedLook(pub(super) Arc<ArcSwap<ClusterLook>>);
 pub(super) struct ClusterLook {
     /// This replica first, then those that answered; empty before the first look.
     pub(super) replicas: Vec<ReplicaLook>,
+    /// Of the only pool, or of what belongs to none.
     pub(super) traffic: TrafficFindings,
+    /// Of each of several pools, by name.
+    pub(super) pools: BTreeMap<String, TrafficFindings>,
     /// Looks until a missing leader or replica is a problem; 0 if the cluster has not been whole lately.
     pub(super) grace_looks: u8,
 }
@@ -395,10 +421,33 @@ pub(super) struct ClusterLook {
 #[serde(default)]
 pub(super) struct ReplicaLook {
     pub(super) name: String,
+    pub(super) log_trouble: Option<String>,
+    pub(super) common: PoolLook,
+    /// Of each of several pools, by name.
+    pub(super) pools: BTreeMap<String, PoolLook>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PoolLook {
     /// The digest of its configuration.
     pub(super) configuration: Option<u64>,
-    pub(super) log_trouble: Option<String>,
     pub(super) window: TrafficWindow,
+}
+
+impl ClusterLook {
+    /// What was found of the `pool` with this name, or of the common one.
+    pub(super) fn traffic(&self, pool: Option<&str>) -> &TrafficFindings {
+        static NOTHING: LazyLock<TrafficFindings> = LazyLock::new(TrafficFindings::default);
+        pool.map_or(&self.traffic, |pool| self.pools.get(pool).unwrap_or(&NOTHING))
+    }
+}
+
+impl ReplicaLook {
+    /// What it knows of the `pool` with this name, or of the common one.
+    pub(super) fn of(&self, pool: Option<&str>) -> Option<&PoolLook> {
+        pool.map_or(Some(&self.common), |pool| self.pools.get(pool))
+    }
 }
 
 /// Tenants in one answer.
@@ -407,7 +456,7 @@ const TENANTS_MAX: usize = 1000;
 impl Sources {
     /// The answer to `GET /v1/queue`: the requests that wait for room in the pool.
     pub(super) fn queue(&self, now: Instant) -> QueueReport {
-        let Some(queue) = &self.service.queue else {
+        let Some(queue) = &self.pool.service.queue else {
             return QueueReport {
                 enabled: false,
                 saturation: 0.0,
@@ -429,8 +478,8 @@ impl Sources {
         }
     }
 
-    fn queue_status(&self, now: Instant) -> Option<QueueStatus> {
-        let queue = self.service.queue.as_ref()?;
+    pub(super) fn queue_status(&self, now: Instant) -> Option<QueueStatus> {
+        let queue = self.pool.service.queue.as_ref()?;
         let priorities = queue.priorities(now).into_iter().map(|demand| PriorityStatus {
             priority: demand.priority,
             tenants: demand.tenants,

@@ -7,12 +7,15 @@
 //! Restarts: only the moment in which it failed is lost.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-use convoy_serving::metrics::{PickMetrics, PickTotals};
+use convoy_serving::{
+    metrics::{PickMetrics, PickTotals},
+    pools::{Pools, PublishedPools},
+};
 use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::clock;
 use serde::{Deserialize, Serialize};
@@ -23,9 +26,9 @@ const MOMENTS_MAX: usize = 180;
 /// The length of a moment. `dashboard/page.js` relies on it.
 const MOMENT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The latest moments. Clones share them, so they outlive a restart of the historian.
+/// The latest moments of each pool, by its name. Clones share them, so they outlive a restart of the historian.
 #[derive(Clone, Debug, Default)]
-pub struct History(Arc<Mutex<Recorded>>);
+pub struct History(Arc<Mutex<BTreeMap<String, Recorded>>>);
 
 #[derive(Debug, Default)]
 struct Recorded {
@@ -46,12 +49,11 @@ pub struct Moment {
     pub matched: Option<f64>,
 }
 
-impl History {
+impl Recorded {
     /// Ends a moment.
-    fn record(&self, picks: &PickMetrics, now: Instant) {
+    fn record(&mut self, picks: &PickMetrics, now: Instant) {
         let totals = picks.totals();
-        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = totals.since(&recorded.last);
+        let since = totals.since(&self.last);
         let moment = Moment {
             age_ms: 0,
             picks: since.picks(),
@@ -59,34 +61,44 @@ impl History {
             pick_ms_p99: since.seconds_of(0.99).map(|seconds| seconds * 1e3),
             matched: since.matched(),
         };
-        if recorded.moments.len() == MOMENTS_MAX {
-            recorded.moments.pop_front();
+        if self.moments.len() == MOMENTS_MAX {
+            self.moments.pop_front();
         }
-        recorded.moments.push_back((now, moment));
-        recorded.last = totals;
+        self.moments.push_back((now, moment));
+        self.last = totals;
+    }
+}
+
+impl History {
+    fn record(&self, pools: &Pools, now: Instant) {
+        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recorded.retain(|name, _| pools.get(name).is_some());
+        for pool in pools.served().iter().map(|pool| &pool.service) {
+            recorded.entry(pool.name.clone()).or_default().record(&pool.picks, now);
+        }
     }
 
     /// The oldest first.
-    pub(super) fn moments(&self, now: Instant) -> Vec<Moment> {
+    pub(super) fn moments(&self, pool: &str, now: Instant) -> Vec<Moment> {
         let recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let aged = |(at, moment): &(Instant, Moment)| {
             let age = now.saturating_duration_since(*at);
             Moment { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX), ..*moment }
         };
-        recorded.moments.iter().map(aged).collect()
+        recorded.get(pool).iter().flat_map(|recorded| &recorded.moments).map(aged).collect()
     }
 }
 
 /// The worker that records statistics in `history`, as a supervisor's child.
-pub fn historian(history: History, picks: PickMetrics) -> ChildSpec {
-    let work = move || record_moments(history.clone(), picks.clone());
+pub fn historian(history: History, pools: PublishedPools) -> ChildSpec {
+    let work = move || record_moments(history.clone(), pools.clone());
     ChildSpec::worker("historian", Policy::ONE_OF_MANY, work)
 }
 
-async fn record_moments(history: History, picks: PickMetrics) {
+async fn record_moments(history: History, pools: PublishedPools) {
     let mut ticks = tokio::time::interval(MOMENT_INTERVAL);
     loop {
         ticks.tick().await;
-        history.record(&picks, clock::now());
+        history.record(&pools.load(), clock::now());
     }
 }

@@ -7,6 +7,8 @@ mod port;
 
 pub use port::port;
 
+mod pools;
+
 mod gather;
 
 mod bounds;
@@ -14,6 +16,8 @@ mod bounds;
 mod attention;
 
 mod traffic;
+
+pub(crate) use traffic::EndpointTrafficMetrics;
 
 pub use gather::PublishedLook;
 

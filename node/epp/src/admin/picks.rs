@@ -4,28 +4,41 @@ use std::{collections::BTreeSet, net::SocketAddr, slice::Iter, sync::Arc, time::
 
 use convoy_picking::scheduling::{NOISE, Profile, Weighted, score_min};
 use convoy_proto::admin::{CandidateReport, PickReport, PicksReport, ScorerReport, StageReport};
-use convoy_serving::extproc::{Considered, PickOutcome, RecentPick};
+use convoy_serving::extproc::{Considered, PickOutcome, RecentPick, RecentPicks};
 
 use super::gather::Sources;
 
 impl Sources {
-    /// The report of `picks`, and of those in the reports of `others`.
-    pub(super) fn report(
+    /// The report of the picks that `find` finds, and of those in the reports of `others`.
+    pub(super) fn picks(
         &self,
-        picks: &[Arc<RecentPick>],
+        find: impl Fn(&RecentPicks) -> Vec<Arc<RecentPick>>,
         others: Vec<PicksReport>,
         now: Instant,
     ) -> PicksReport {
-        let profiles = self.service.config.scheduler.profiles();
-        let mut picks: Vec<_> =
-            picks.iter().map(|recent| report(&self.replica, recent, profiles, now)).collect();
-        let mut scorers = Vec::new();
+        let all = self.pools.load_full();
+        let pools =
+            if self.name().is_some() { std::slice::from_ref(&self.pool) } else { all.served() };
+        let (mut picks, mut scorers, mut own) = (Vec::new(), Vec::new(), Vec::new());
+        for service in pools.iter().map(|pool| &pool.service) {
+            let (profiles, found) =
+                (service.config.scheduler.profiles(), find(&service.recent_picks));
+            let pool = all.named.as_ref().map(|_| &service.name);
+            picks.extend(
+                found
+                    .iter()
+                    .map(|recent| report(&self.replica, pool.cloned(), recent, profiles, now)),
+            );
+            if pools.len() == 1 || !found.is_empty() {
+                own.extend(profiles.iter().flat_map(scorers_of));
+            }
+        }
         for other in others.into_iter().filter(|other| !other.picks.is_empty()) {
             scorers.extend(other.scorers);
             picks.extend(other.picks);
-            picks.sort_by_key(|pick| pick.age_ms);
         }
-        scorers.extend(profiles.iter().flat_map(scorers_of));
+        picks.sort_by_key(|pick| pick.age_ms);
+        scorers.extend(own);
         let mut names = BTreeSet::new();
         scorers.retain(|scorer| names.insert(scorer.name.clone()));
         PicksReport { scorers, picks }
@@ -52,7 +65,13 @@ fn stage(
     StageReport { why, scorers: by, candidates }
 }
 
-fn report(replica: &str, recent: &RecentPick, profiles: &[Profile], now: Instant) -> PickReport {
+fn report(
+    replica: &str,
+    pool: Option<String>,
+    recent: &RecentPick,
+    profiles: &[Profile],
+    now: Instant,
+) -> PickReport {
     let age = now.saturating_duration_since(recent.pick.started_at);
     let (all, mut scores) = (&recent.considered, recent.scores.iter());
     let (answering, reading) = all.split_at(recent.prefill.map_or(all.len(), |(_, first)| first));
@@ -68,6 +87,7 @@ fn report(replica: &str, recent: &RecentPick, profiles: &[Profile], now: Instant
     };
     PickReport {
         replica: replica.to_owned(),
+        pool,
         number: recent.number,
         request_id: recent.request_id.clone(),
         age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),

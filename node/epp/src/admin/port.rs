@@ -92,6 +92,10 @@ async fn answer(
     if !matches!(method, Method::GET | Method::HEAD) {
         return refusal(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported");
     }
+    let sources = match sources.about(parameter(&uri, "pool").as_deref()) {
+        Ok(sources) => sources,
+        Err(why) => return refusal(StatusCode::NOT_FOUND, &why),
+    };
     // Answers are written on a blocking thread: a pool of a thousand endpoints takes a millisecond, during which this
     // thread could not read metrics.
     let answered = if uri.path() == "/v1/status" {
@@ -124,13 +128,23 @@ fn route(sources: &Sources, uri: &Uri, now: Instant) -> Response<Full<Bytes>> {
         "/dashboard.js" => {
             page("text/javascript; charset=utf-8", include_str!("dashboard/page.js"))
         }
+        "/v1/queue" | "/v1/history" if sources.is_of_all_pools() => {
+            let why = format!(
+                "each pool has its own, so name one with ?pool=NAME or --pool NAME; {}",
+                sources.pools.load().listing()
+            );
+            refusal(StatusCode::BAD_REQUEST, &why)
+        }
         "/v1/queue" => json(StatusCode::OK, &sources.queue(now)),
-        "/v1/history" => json(StatusCode::OK, &sources.history.moments(now)),
+        "/v1/history" => {
+            json(StatusCode::OK, &sources.history.moments(&sources.pool.service.name, now))
+        }
         "/v1/picks" => match limit(uri) {
-            Some(most) => json(
-                StatusCode::OK,
-                &sources.report(&sources.service.recent_picks.latest(most), Vec::new(), now),
-            ),
+            Some(most) => {
+                let mut report = sources.picks(|picks| picks.latest(most), Vec::new(), now);
+                report.picks.truncate(most);
+                json(StatusCode::OK, &report)
+            }
             None => refusal(StatusCode::BAD_REQUEST, "limit is not a whole number"),
         },
         _ => {
@@ -146,7 +160,7 @@ fn picks_of(
     now: Instant,
 ) -> Response<Full<Bytes>> {
     let answered = others.len();
-    let report = sources.report(&sources.service.recent_picks.of_request(request_id), others, now);
+    let report = sources.picks(|picks| picks.of_request(request_id), others, now);
     if report.picks.is_empty() {
         let why = format!(
             "this replica and the {answered} others that answered did not pick for that request, or have forgotten \
@@ -159,9 +173,13 @@ fn picks_of(
 
 /// The value of `limit` in the query; `None` if it is not a number.
 fn limit(uri: &Uri) -> Option<usize> {
+    parameter(uri, "limit").map_or(Some(PICKS_DEFAULT), |limit| limit.parse().ok())
+}
+
+fn parameter(uri: &Uri, name: &str) -> Option<String> {
     let mut pairs = uri.query().unwrap_or_default().split('&');
-    let limit = pairs.find_map(|pair| pair.strip_prefix("limit="));
-    limit.map_or(Some(PICKS_DEFAULT), |limit| limit.parse().ok())
+    let value = pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+    Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
 }
 
 /// False if the host is a name other than localhost: a web page could have made its own name resolve to this machine,

@@ -46,6 +46,7 @@ pub(super) fn check(
     mut notices: Vec<String>,
 ) -> Result<Settings, CommandLineError> {
     let selected = selected_pods(&flags)?;
+    let selector = pool_selector(&flags)?;
     let bounds = bounds(&flags)?;
     let configuration = configuration(&flags)?;
     let scraping = scraping(&flags, given, &environment.older, &mut notices)?;
@@ -66,10 +67,12 @@ pub(super) fn check(
             name: Some(pool_name).filter(|name| !name.is_empty()),
             namespace: namespace.unwrap_or_else(|| "default".to_owned()),
             group: flags.pool_group,
+            selector,
             selected,
             workload: cluster.pod.as_deref().map(workload).unwrap_or_default(),
         },
         configuration,
+        follows_configuration: flags.watch_config_file,
         serving,
         bounds,
         scraping,
@@ -108,6 +111,20 @@ fn workload(pod: &str) -> String {
     name.unwrap_or(pod).to_owned()
 }
 
+/// The labels of the pools to serve, as the API server is asked by them; `None` if there is one pool.
+fn pool_selector(flags: &ParsedFlags) -> Result<Option<String>, CommandLineError> {
+    let selector = flags.pool_selector.trim();
+    if selector.is_empty() {
+        return Ok(None);
+    }
+    let others = [("pool-name", &flags.pool_name), ("endpoint-selector", &flags.endpoint_selector)];
+    if let Some(&(first, _)) = others.iter().find(|(_, value)| !value.is_empty()) {
+        let remedy = "remove one of them".to_owned();
+        return Err(CommandLineError::Contradiction { first, second: "pool-selector", remedy });
+    }
+    Ok(Some(if selector == "*" { String::new() } else { selector.to_owned() }))
+}
+
 /// Target ports at most, as for an `InferencePool`.
 const TARGET_PORTS_MAX: usize = 8;
 
@@ -141,6 +158,12 @@ fn selected_pods(flags: &ParsedFlags) -> Result<Option<SelectedPods>, CommandLin
 
 fn configuration(flags: &ParsedFlags) -> Result<ConfigSource, CommandLineError> {
     let ParsedFlags { config_file, config_text, .. } = flags;
+    if flags.watch_config_file && config_file.is_empty() {
+        return Err(CommandLineError::Refused {
+            name: "watch-config-file",
+            why: "there is no --config-file to watch".to_owned(),
+        });
+    }
     match (config_file.as_str(), config_text.as_str()) {
         ("", "") => Ok(ConfigSource::BuiltIn),
         (path, "") => Ok(ConfigSource::File(path.into())),

@@ -16,6 +16,7 @@ use crate::{
 #[expect(clippy::struct_excessive_bools, reason = "each is the value of a switch")]
 pub(super) struct ParsedFlags {
     pub(super) pool_name: String,
+    pub(super) pool_selector: String,
     pub(super) pool_namespace: String,
     pub(super) pool_group: PoolGroup,
     pub(super) endpoint_selector: String,
@@ -23,6 +24,7 @@ pub(super) struct ParsedFlags {
     pub(super) kubeconfig: String,
 
     pub(super) config_file: String,
+    pub(super) watch_config_file: bool,
     pub(super) config_text: String,
     pub(super) validate_config: bool,
     pub(super) feature_gates: Vec<String>,
@@ -141,6 +143,7 @@ impl Default for ParsedFlags {
     fn default() -> Self {
         Self {
             pool_name: String::new(),
+            pool_selector: String::new(),
             pool_namespace: String::new(),
             pool_group: PoolGroup::V1,
             endpoint_selector: String::new(),
@@ -148,6 +151,7 @@ impl Default for ParsedFlags {
             kubeconfig: String::new(),
 
             config_file: String::new(),
+            watch_config_file: false,
             config_text: String::new(),
             validate_config: false,
             feature_gates: Vec::new(),

@@ -125,6 +125,7 @@ fn without_arguments_every_default_holds() {
     assert_eq!(
         settings.pool,
         PoolReference {
+            selector: None,
             name: None,
             namespace: "default".into(),
             group: PoolGroup::V1,

@@ -1,5 +1,7 @@
 //! The forms of the metrics page: `OpenMetrics`, and Prometheus's own text format, which older scrapers read.
 
+use std::collections::BTreeMap;
+
 use hyper::{HeaderMap, header::ACCEPT};
 
 /// How the page is written.
@@ -41,16 +43,28 @@ impl PageForm {
     }
 }
 
-/// The page without metrics under older names. Each begins with its help.
-pub(super) fn without_older_names(page: &str) -> String {
-    let mut is_shown = true;
-    let lines = page.split_inclusive('\n').filter(|line| {
-        if let Some(named) = line.strip_prefix("# HELP ") {
-            is_shown = !OLDER_PREFIXES.iter().any(|older| named.starts_with(older));
+/// One page from the `parts` that several registries have written. Scrapers want each family of series in one piece, with one
+/// description, which begins with its help.
+pub(super) fn by_family(parts: &str, older_names: OlderNames) -> String {
+    let (mut families, mut positions) = (Vec::<Vec<&str>>::new(), BTreeMap::new());
+    let (mut current, mut is_described) = (None, false);
+    for line in parts.split_inclusive('\n') {
+        if let Some(help) = line.strip_prefix("# HELP ") {
+            let name = help.split(' ').next().unwrap_or_default();
+            let is_older = OLDER_PREFIXES.iter().any(|older| name.starts_with(older));
+            let position = *positions.entry(name).or_insert(families.len());
+            is_described = position < families.len();
+            families.resize_with(families.len().max(position + 1), Vec::new);
+            current = (!is_older || older_names == OlderNames::Shown).then_some(position);
         }
-        is_shown || *line == END
-    });
-    lines.collect()
+        let family = current.and_then(|position| families.get_mut(position));
+        if let Some(family) = family.filter(|_| !(is_described && line.starts_with("# "))) {
+            family.push(line);
+        }
+    }
+    let mut page = String::with_capacity(parts.len() + END.len());
+    page.extend(families.into_iter().flatten().chain([END]));
+    page
 }
 
 /// The last line of a page in `OpenMetrics`.
@@ -134,8 +148,18 @@ convoy_ready 1
     }
 
     #[test]
+    fn series_of_one_family_stand_together_under_one_description() {
+        let family = |name, pool| {
+            format!("# HELP {name} Text.\n# TYPE {name} gauge\n{name}{{pool=\"{pool}\"}} 1\n")
+        };
+        let parts = [family("a", "x"), family("b", "x"), family("a", "y")].concat();
+        let expected = [&family("a", "x"), "a{pool=\"y\"} 1\n", &family("b", "x"), END].concat();
+        assert_eq!(by_family(&parts, OlderNames::Shown), expected);
+    }
+
+    #[test]
     fn older_names_can_be_left_out() {
-        let left = without_older_names(PAGE);
+        let left = by_family(PAGE.trim_end_matches(END), OlderNames::Hidden);
         assert!(!left.contains("inference_objective") && left.ends_with("convoy_ready 1\n# EOF\n"));
         assert!(left.contains("llm_d_epp_request_total"));
     }

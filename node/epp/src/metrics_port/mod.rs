@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use convoy_serving::metrics::{PickMetrics, RequestMetrics, current, legacy};
+use convoy_serving::{
+    metrics::{current, legacy},
+    pools::PublishedPools,
+};
 use convoy_supervision::{ChildSpec, Policy};
 use convoy_system::version::COMMIT;
 use prometheus_client::{
@@ -18,7 +21,7 @@ mod page_tls;
 mod readers;
 
 pub use exposition::OlderNames;
-pub use page::{PublishedPage, port};
+pub use page::{PublishedPage, ShownMetrics, port};
 pub use page_tls::{PageTls, PageTlsError, PageTlsFiles};
 pub use readers::{PageReaders, ReadersRule};
 
@@ -53,15 +56,18 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The series keeper, a worker. It collects the series that serving threads have made, so that they do not pile up when
 /// no scraper comes. A restart loses nothing: new series wait in their channel.
-pub fn keeper(picks: PickMetrics, requests: RequestMetrics) -> ChildSpec {
-    let collect = move || collect_series(picks.clone(), requests.clone());
+pub fn keeper(pools: PublishedPools) -> ChildSpec {
+    let collect = move || collect_series(pools.clone());
     ChildSpec::worker("series-keeper", Policy::ESSENTIAL, collect)
 }
 
-async fn collect_series(picks: PickMetrics, requests: RequestMetrics) {
+async fn collect_series(pools: PublishedPools) {
     loop {
         sleep(COLLECT_INTERVAL).await;
-        picks.collect_series();
-        requests.collect_series();
+        let pools = pools.load();
+        for pool in pools.named.iter().flatten().chain([&pools.common]) {
+            pool.service.picks.collect_series();
+            pool.service.requests.collect_series();
+        }
     }
 }

@@ -1,11 +1,13 @@
 //! The metrics page, and the port that serves it.
 
 use std::{
+    fmt,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use convoy_serving::pools::PublishedPools;
 use convoy_system::clock;
 use http::HeaderValue;
 use http_body_util::Full;
@@ -14,7 +16,7 @@ use hyper::{
     body::Incoming,
     header::{CONTENT_TYPE, WWW_AUTHENTICATE},
 };
-use prometheus_client::{encoding::text::encode, registry::Registry};
+use prometheus_client::{encoding::text::encode_registry, registry::Registry};
 use tokio::{net::TcpListener, sync::Mutex, task::spawn_blocking};
 
 use super::{
@@ -27,8 +29,32 @@ use crate::listening::{Port, ServeConnection, serve_http};
 /// The page. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct PublishedPage {
-    shown: Arc<OnceLock<(Registry, OlderNames)>>,
+    shown: Arc<OnceLock<ShownMetrics>>,
     last: Arc<Mutex<Option<Rendered>>>,
+}
+
+/// What the page shows.
+#[derive(Debug)]
+pub struct ShownMetrics {
+    /// Of the process.
+    pub registry: Registry,
+    /// Each has metrics of its own.
+    pub pools: Option<PublishedPools>,
+    pub older_names: OlderNames,
+}
+
+impl ShownMetrics {
+    /// The page in `OpenMetrics`.
+    pub fn text(&self) -> Result<String, fmt::Error> {
+        let pools = self.pools.as_ref().map(PublishedPools::load_full);
+        let served = pools.iter().flat_map(|pools| pools.served());
+        let mut parts = String::new();
+        encode_registry(&mut parts, &self.registry)?;
+        for registry in served.flat_map(|pool| [&pool.metrics, &pool.configured_metrics]) {
+            encode_registry(&mut parts, registry)?;
+        }
+        Ok(exposition::by_family(&parts, self.older_names))
+    }
 }
 
 /// The text of the page at one moment. Clones share it.
@@ -48,9 +74,9 @@ const CONNECTIONS_MAX: usize = 8;
 const RENDERING_SHARE: u32 = 5;
 
 impl PublishedPage {
-    /// Shows `registry` from here on. Earlier requests are answered with 503.
-    pub fn publish(&self, registry: Registry, older_names: OlderNames) {
-        let published = self.shown.set((registry, older_names));
+    /// Shows metrics from here on. Earlier requests are answered with 503.
+    pub fn publish(&self, shown: ShownMetrics) {
+        let published = self.shown.set(shown);
         debug_assert!(published.is_ok(), "there is one registry");
     }
 
@@ -70,14 +96,7 @@ impl PublishedPage {
         // along: if the client disconnects, the next one still waits until this is done.
         let rendering = spawn_blocking(move || {
             let began_at = clock::now();
-            let mut text = String::new();
-            let (registry, older_names) = shown.get()?;
-            encode(&mut text, registry).ok()?;
-            let text = match older_names {
-                OlderNames::Shown => text,
-                OlderNames::Hidden => exposition::without_older_names(&text),
-            };
-            let text = Bytes::from(text);
+            let text = Bytes::from(shown.get()?.text().ok()?);
             let took = clock::now().saturating_duration_since(began_at);
             let rendered = Rendered { text, as_prometheus: Arc::default(), began_at, took };
             *last = Some(rendered.clone());
@@ -179,7 +198,7 @@ mod tests {
         let (page, slow) = (PublishedPage::default(), Slow::default());
         let mut registry = Registry::default();
         registry.register_collector(Box::new(slow.clone()));
-        page.publish(registry, OlderNames::Shown);
+        page.publish(ShownMetrics { registry, pools: None, older_names: OlderNames::Shown });
         (page, slow)
     }
 

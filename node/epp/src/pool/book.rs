@@ -3,12 +3,14 @@
 //! Owns: the pool as its source lists it, and the last load of each endpoint.
 //! Receives: events of discovery, and loads from scrapers and other replicas, through one intake.
 //! Publishes: a [`View`](convoy_picking::endpoints::View), replaced as a whole at most once every 5 ms; read by every pick.
+//! Of several pools, each gets its part of it.
 //! Restarts: from the last published view, so that picks never see half a pool. Discovery then lists the pool again.
 
 use std::{sync::Arc, time::Duration};
 
 use convoy_picking::endpoints::{PoolChange, PoolRecords, ScrapedLoad, Slots};
-use convoy_serving::published::PublishedView;
+use convoy_serving::{pools::PublishedPools, published::PublishedView};
+use convoy_supervision::OwnedTask;
 use convoy_system::{clock, intake::Admitted};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -18,6 +20,7 @@ use super::{
     newest::NewestLoad,
     older_role::OlderRoleLog,
     pacer::{Pace, Pacer},
+    pool_views::PoolViews,
 };
 use crate::pool::{ListedEndpoint, PoolEvent};
 
@@ -36,19 +39,21 @@ pub enum BookMessage {
 
 /// The messages of the book.
 #[derive(Debug)]
-pub enum Msg {
+pub enum BookMail {
     Received(Admitted<BookMessage>),
     /// The changes since the last view are to be published.
     PublishDue,
+    /// Pools have come or gone, or have other endpoints.
+    Regrouped,
 }
 
-impl From<Admitted<BookMessage>> for Msg {
+impl From<Admitted<BookMessage>> for BookMail {
     fn from(message: Admitted<BookMessage>) -> Self {
         Self::Received(message)
     }
 }
 
-impl From<Admitted<Vec<ScrapedLoad>>> for Msg {
+impl From<Admitted<Vec<ScrapedLoad>>> for BookMail {
     fn from(loads: Admitted<Vec<ScrapedLoad>>) -> Self {
         Self::Received(loads.map(BookMessage::Gossiped))
     }
@@ -58,27 +63,32 @@ impl From<Admitted<Vec<ScrapedLoad>>> for Msg {
 #[derive(Clone, Copy, Debug)]
 pub struct EndpointBook;
 
-/// What the book starts with. Both survive its restarts.
+/// What the book starts with. All of it survives its restarts.
 #[derive(Clone, Debug, Default)]
-pub struct Arguments {
+pub struct BookArguments {
     pub published: PublishedView,
     pub slots: Arc<Slots>,
+    /// Those that get their own part of the view.
+    pub pools: Option<PublishedPools>,
 }
 
 /// The pool, and its unpublished changes.
 #[derive(Debug)]
-pub struct State {
+pub struct BookState {
     pool: PoolRecords,
     published: PublishedView,
     pacer: Pacer,
     unpublished: PoolChange,
     availability: AvailabilityLog,
     older_role: OlderRoleLog,
+    pools: Option<PublishedPools>,
+    pool_views: PoolViews,
+    _regrouping: Option<OwnedTask>,
 }
 
 /// Publishes a first list before the book starts, so that everything that starts later finds the pool.
-pub fn seed(arguments: &Arguments, listed: Vec<ListedEndpoint>) {
-    let Arguments { published, slots } = arguments;
+pub fn seed(arguments: &BookArguments, listed: Vec<ListedEndpoint>) {
+    let BookArguments { published, slots, .. } = arguments;
     let mut pool = PoolRecords::from_view(&published.load(), Arc::clone(slots));
     if pool.apply(PoolEvent::Listed(listed)) != PoolChange::Nothing {
         published.store(pool.view(), true);
@@ -86,15 +96,15 @@ pub fn seed(arguments: &Arguments, listed: Vec<ListedEndpoint>) {
 }
 
 impl Actor for EndpointBook {
-    type Msg = Msg;
-    type State = State;
-    type Arguments = Arguments;
+    type Msg = BookMail;
+    type State = BookState;
+    type Arguments = BookArguments;
 
     async fn pre_start(
         &self,
-        _myself: ActorRef<Msg>,
-        Arguments { published, slots }: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
+        myself: ActorRef<BookMail>,
+        BookArguments { published, slots, pools }: BookArguments,
+    ) -> Result<BookState, ActorProcessingErr> {
         let (view, mut availability) = (published.load_full(), AvailabilityLog::new());
         availability.update(&view);
         let mut older_role = OlderRoleLog::default();
@@ -102,29 +112,48 @@ impl Actor for EndpointBook {
         let pool = PoolRecords::from_view(&view, slots);
         let pacer = Pacer::new(PUBLISH_INTERVAL);
         let unpublished = PoolChange::Nothing;
-        Ok(State { pool, published, pacer, unpublished, availability, older_role })
+        let regrouping = pools.as_ref().map(|pools| {
+            let (mut changes, book) = (pools.changes(), myself.clone());
+            changes.mark_changed();
+            let follow = async move {
+                while changes.changed().await.is_ok() && book.cast(BookMail::Regrouped).is_ok() {}
+            };
+            OwnedTask::start(&myself, follow, || BookMail::Regrouped)
+        });
+        Ok(BookState {
+            pool,
+            published,
+            pacer,
+            unpublished,
+            availability,
+            older_role,
+            pools,
+            pool_views: PoolViews::default(),
+            _regrouping: regrouping,
+        })
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Msg>,
-        msg: Msg,
-        state: &mut State,
+        myself: ActorRef<BookMail>,
+        msg: BookMail,
+        state: &mut BookState,
     ) -> Result<(), ActorProcessingErr> {
         let now = clock::now();
         match msg {
-            Msg::Received(message) => {
+            BookMail::Received(message) => {
                 state.apply(message.body);
                 if state.unpublished == PoolChange::Nothing {
                     return Ok(());
                 }
                 match state.pacer.on_change(now) {
                     Pace::Publish => state.publish(),
-                    Pace::Wait(rest) => drop(myself.send_after(rest, || Msg::PublishDue)),
+                    Pace::Wait(rest) => drop(myself.send_after(rest, || BookMail::PublishDue)),
                     Pace::Nothing => {}
                 }
             }
-            Msg::PublishDue => {
+            BookMail::Regrouped => state.publish_pools(false),
+            BookMail::PublishDue => {
                 state.pacer.on_waited(now);
                 state.publish();
             }
@@ -134,15 +163,15 @@ impl Actor for EndpointBook {
 
     async fn post_stop(
         &self,
-        _myself: ActorRef<Msg>,
-        state: &mut State,
+        _myself: ActorRef<BookMail>,
+        state: &mut BookState,
     ) -> Result<(), ActorProcessingErr> {
         state.publish();
         Ok(())
     }
 }
 
-impl State {
+impl BookState {
     fn apply(&mut self, message: BookMessage) {
         let changed = match message {
             BookMessage::Discovered(event) => self.pool.apply(event),
@@ -166,10 +195,25 @@ impl State {
             if members_changed {
                 self.availability.update(&view);
                 self.older_role.update(&view);
-                newcomers::mark(&self.published.load(), &view, clock::now());
+                // Endpoints are new beside those of their own pool.
+                if self.pools.as_ref().is_none_or(|pools| pools.load().named.is_none()) {
+                    newcomers::mark(&self.published.load(), &view, clock::now());
+                }
             }
             self.published.store(view, members_changed);
+            self.publish_pools(members_changed);
             self.unpublished = PoolChange::Nothing;
+        }
+    }
+
+    fn publish_pools(&mut self, members_changed: bool) {
+        if let Some(pools) = &self.pools {
+            self.pool_views.publish(
+                &pools.load(),
+                &self.published.load(),
+                members_changed,
+                clock::now(),
+            );
         }
     }
 }

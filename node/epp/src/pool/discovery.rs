@@ -2,7 +2,8 @@
 //!
 //! Owns: the endpoints as last reported, which survive a restart.
 //! Receives: updates, from the source's task; requests to send the list again.
-//! Publishes: endpoints, to the endpoint book; priorities and rewrites, to every request.
+//! Publishes: endpoints, to the endpoint book; priorities and rewrites, to every request; several pools, to their
+//! directory.
 //! Restarts: from the endpoints as last reported, and follows the source again. Whatever becomes of the source, what it
 //! last reported stays in force.
 
@@ -13,7 +14,8 @@ use std::{
 };
 
 use convoy_picking::endpoints::{
-    EndpointKey, EndpointSource, ListedEndpoint, PoolEvent, SourceUnusable, SourceUpdate,
+    EndpointKey, EndpointSource, ListedEndpoint, ListedPool, PoolEvent, SourceUnusable,
+    SourceUpdate, all_endpoints,
 };
 use convoy_serving::published::PublishedPolicies;
 use convoy_supervision::OwnedTask;
@@ -63,7 +65,7 @@ impl LastReported {
 
 /// The messages of discovery.
 #[derive(Debug)]
-pub enum Msg {
+pub enum DiscoveryMessage {
     Relist(Admitted<Relist>),
     Reported(SourceUpdate),
     /// The book refused a change. The whole list is to be offered again.
@@ -71,7 +73,7 @@ pub enum Msg {
     SourceEnded,
 }
 
-impl From<Admitted<Relist>> for Msg {
+impl From<Admitted<Relist>> for DiscoveryMessage {
     fn from(relist: Admitted<Relist>) -> Self {
         Self::Relist(relist)
     }
@@ -83,9 +85,11 @@ pub struct SourceFollower;
 
 /// What the actor starts with.
 #[derive(Clone, Debug)]
-pub struct Arguments {
+pub struct DiscoveryArguments {
     source: Arc<dyn EndpointSource>,
     policies: PublishedPolicies,
+    /// The pools as last reported, by a source of several.
+    pools: watch::Sender<Option<Vec<ListedPool>>>,
     last_reported: LastReported,
     /// True from the moment at which the pool has been read.
     synced: watch::Sender<bool>,
@@ -93,32 +97,43 @@ pub struct Arguments {
     metrics: SourceMetrics,
 }
 
-impl Arguments {
+impl DiscoveryArguments {
     pub fn new(
         source: Arc<dyn EndpointSource>,
         policies: PublishedPolicies,
+        pools: watch::Sender<Option<Vec<ListedPool>>>,
         book: Intake<BookMessage>,
         metrics: SourceMetrics,
     ) -> Self {
         let (last_reported, synced) = (LastReported::default(), watch::Sender::new(false));
-        Self { source, policies, last_reported, synced, book, metrics }
+        Self { source, policies, pools, last_reported, synced, book, metrics }
     }
 
     /// Takes what the source knows before the replica serves, so that the first pick has it.
-    pub fn seed(&self, book: &book::Arguments) -> Result<(), SourceUnusable> {
+    pub fn seed(&self, book: &book::BookArguments) -> Result<(), SourceUnusable> {
         for update in self.source.first()? {
+            let update = self.pass_pools_on(update);
             if let SourceUpdate::Pool(event) = &update {
                 self.apply(event);
             }
             match update {
                 SourceUpdate::Pool(PoolEvent::Listed(listed)) => book::seed(book, listed),
-                SourceUpdate::Pool(PoolEvent::Upserted(_) | PoolEvent::Removed(_)) => {}
+                SourceUpdate::Pool(PoolEvent::Upserted(_) | PoolEvent::Removed(_))
+                | SourceUpdate::Pools(_) => {}
                 SourceUpdate::Policies(policies) => self.policies.publish(policies),
                 SourceUpdate::Synced => drop(self.synced.send_replace(true)),
                 SourceUpdate::Refused => self.metrics.refuse(),
             }
         }
         Ok(())
+    }
+
+    /// Passes a list of pools on to the directory. To the book they are one list of endpoints.
+    fn pass_pools_on(&self, update: SourceUpdate) -> SourceUpdate {
+        let SourceUpdate::Pools(pools) = update else { return update };
+        let endpoints = all_endpoints(&pools);
+        self.pools.send_replace(Some(pools));
+        SourceUpdate::Pool(PoolEvent::Listed(endpoints))
     }
 
     pub fn synced(&self) -> watch::Receiver<bool> {
@@ -136,59 +151,60 @@ impl Arguments {
 
 /// What was reported, and the task that follows the source.
 #[derive(Debug)]
-pub struct State {
-    arguments: Arguments,
+pub struct DiscoveryState {
+    arguments: DiscoveryArguments,
     /// The book is to get the whole list.
     owes_list: bool,
     _source: OwnedTask,
 }
 
 impl Actor for SourceFollower {
-    type Msg = Msg;
-    type State = State;
-    type Arguments = Arguments;
+    type Msg = DiscoveryMessage;
+    type State = DiscoveryState;
+    type Arguments = DiscoveryArguments;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<Msg>,
-        arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
+        myself: ActorRef<DiscoveryMessage>,
+        arguments: DiscoveryArguments,
+    ) -> Result<DiscoveryState, ActorProcessingErr> {
         let actor = myself.clone();
         // An actor that has stopped drops this task, too.
-        let report = move |update| drop(actor.cast(Msg::Reported(update)));
+        let report = move |update| drop(actor.cast(DiscoveryMessage::Reported(update)));
         let followed = arguments.source.follow(Box::new(report));
-        let source = OwnedTask::start(&myself, followed, || Msg::SourceEnded);
-        let mut state = State { arguments, owes_list: false, _source: source };
+        let source = OwnedTask::start(&myself, followed, || DiscoveryMessage::SourceEnded);
+        let mut state = DiscoveryState { arguments, owes_list: false, _source: source };
         state.list(&myself);
         Ok(state)
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Msg>,
-        msg: Msg,
-        state: &mut State,
+        myself: ActorRef<DiscoveryMessage>,
+        msg: DiscoveryMessage,
+        state: &mut DiscoveryState,
     ) -> Result<(), ActorProcessingErr> {
         match msg {
-            Msg::Relist(_) | Msg::RetryDue => state.list(&myself),
-            Msg::Reported(update) => state.on_reported(&myself, update),
-            Msg::SourceEnded => return Err("the source of endpoints ended".into()),
+            DiscoveryMessage::Relist(_) | DiscoveryMessage::RetryDue => state.list(&myself),
+            DiscoveryMessage::Reported(update) => state.on_reported(&myself, update),
+            DiscoveryMessage::SourceEnded => return Err("the source of endpoints ended".into()),
         }
         Ok(())
     }
 }
 
-impl State {
-    fn on_reported(&mut self, myself: &ActorRef<Msg>, update: SourceUpdate) {
+impl DiscoveryState {
+    fn on_reported(&mut self, myself: &ActorRef<DiscoveryMessage>, update: SourceUpdate) {
         let _span = match &update {
-            SourceUpdate::Pool(_) => tracing::info_span!("pool_changed"),
+            SourceUpdate::Pool(_) | SourceUpdate::Pools(_) => tracing::info_span!("pool_changed"),
             SourceUpdate::Policies(_) => tracing::info_span!("policies_changed"),
             SourceUpdate::Synced => tracing::info_span!("pool_read"),
             SourceUpdate::Refused => tracing::info_span!("list_refused"),
         }
         .entered();
-        let Arguments { policies, synced, metrics, .. } = &self.arguments;
-        match update {
+        let DiscoveryArguments { policies, synced, metrics, .. } = &self.arguments;
+        match self.arguments.pass_pools_on(update) {
+            SourceUpdate::Pools(_) => {}
             SourceUpdate::Pool(event) => {
                 let is_new = self.arguments.apply(&event);
                 // The whole list has this change in it.
@@ -206,14 +222,14 @@ impl State {
         }
     }
 
-    fn list(&mut self, myself: &ActorRef<Msg>) {
+    fn list(&mut self, myself: &ActorRef<DiscoveryMessage>) {
         self.offer(myself, self.arguments.last_reported.listed());
     }
 
-    fn offer(&mut self, myself: &ActorRef<Msg>, event: PoolEvent) {
+    fn offer(&mut self, myself: &ActorRef<DiscoveryMessage>, event: PoolEvent) {
         self.owes_list = self.arguments.book.offer(BookMessage::Discovered(event)).is_err();
         if self.owes_list {
-            myself.send_after(RETRY_INTERVAL, || Msg::RetryDue);
+            myself.send_after(RETRY_INTERVAL, || DiscoveryMessage::RetryDue);
         }
     }
 }

@@ -58,6 +58,10 @@ impl EndpointSource for FileSource {
         Ok(self.updates())
     }
 
+    fn lists_pools(&self) -> bool {
+        load(&self.path).is_ok_and(|loaded| loaded.pools.is_some())
+    }
+
     fn follow(&self, mut report: SourceListener) -> SourceTask {
         // What was reported last may have been lost with an actor that failed.
         self.updates().into_iter().for_each(&mut report);
@@ -86,6 +90,9 @@ impl FileSource {
     /// What the list in force says.
     fn updates(&self) -> Vec<SourceUpdate> {
         let loaded = self.in_force();
+        if let Some(pools) = &loaded.pools {
+            return vec![SourceUpdate::Pools(pools.clone()), SourceUpdate::Synced];
+        }
         vec![
             SourceUpdate::Pool(PoolEvent::Listed(loaded.endpoints.clone())),
             SourceUpdate::Policies(loaded.policies.clone()),
@@ -104,6 +111,11 @@ struct FileChanges {
 impl FileChanges {
     fn on(&mut self, change: FileChange) {
         match change {
+            FileChange::Loaded(loaded)
+                if loaded.pools.is_some() != self.file.in_force().pools.is_some() =>
+            {
+                self.on(FileChange::Refused(LoadError::OtherForm { path: self.file.path.clone() }));
+            }
             FileChange::Loaded(loaded) => {
                 self.log(&loaded);
                 self.is_refused = false;

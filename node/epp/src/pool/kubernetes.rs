@@ -3,7 +3,7 @@
 use convoy_kubernetes::{
     Client,
     objects::Kind,
-    source::{self, SourceSettings, WatchFailure, WatchUpdate},
+    source::{self, PodChoice, SourceSettings, WatchFailure, WatchUpdate},
 };
 use convoy_picking::endpoints::{EndpointSource, SourceListener, SourceTask, SourceUpdate};
 
@@ -24,6 +24,10 @@ impl std::fmt::Debug for KubernetesSource {
 }
 
 impl EndpointSource for KubernetesSource {
+    fn lists_pools(&self) -> bool {
+        matches!(self.settings.endpoints, PodChoice::Pools { .. })
+    }
+
     fn follow(&self, mut report: SourceListener) -> SourceTask {
         let Self { client, settings, metrics } = self.clone();
         for kind in settings.kinds() {
@@ -33,6 +37,7 @@ impl EndpointSource for KubernetesSource {
         let on_update = move |update| match update {
             WatchUpdate::Pool(event) => report(SourceUpdate::Pool(event)),
             WatchUpdate::Policies(policies) => report(SourceUpdate::Policies(policies)),
+            WatchUpdate::Pools(pools) => report(SourceUpdate::Pools(pools)),
             WatchUpdate::Synced => report(SourceUpdate::Synced),
             WatchUpdate::PoolMissing => {
                 let (namespace, endpoints) = (&watched.namespace, &watched.endpoints);
@@ -74,6 +79,7 @@ fn log_failing(kind: Kind, failure: &WatchFailure) {
                 "let the service account get, list and watch it in the pool's namespace; the API server is asked again \
                  within five minutes, or at once by a new pod"
             }
+            Some(400) => "correct --pool-selector or --endpoint-selector",
             Some(404) => "install the definition of InferencePool, or correct --pool-group",
             _ => "none is needed if the API server comes back",
         };

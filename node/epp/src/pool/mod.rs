@@ -24,6 +24,8 @@ pub use source_metrics::{SourceMetrics, UnheardReason};
 
 pub mod book;
 
+mod pool_views;
+
 mod newcomers;
 
 mod pacer;

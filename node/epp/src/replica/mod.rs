@@ -3,13 +3,13 @@
 //! Start: make keys, bind every port, load what picks need, and only then report `SERVING`. Stop: report
 //! `NOT_SERVING`, and serve until gateways stop sending new requests; see [`StopSettings`].
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
 use convoy_kubernetes::ApiConnectError;
 use convoy_picking::{config::ConfigError, registry::Registry};
 use convoy_replication::cluster::{ClusterError, ReplicatedLog};
 use convoy_serving::{
-    extproc::Service,
+    pools::PublishedPools,
     prefix::Prefixes,
     readiness::{LifePhase, Readiness},
     server::{ExtProcServer, tls::TlsError},
@@ -116,7 +116,8 @@ impl ReplicaError {
 /// A replica that serves.
 pub(crate) struct RunningReplica {
     server: ExtProcServer,
-    service: Arc<Service>,
+    pools: PublishedPools,
+    prefixes: Prefixes,
     readiness: Readiness,
     tree: ActorTree,
     log: ReplicatedLog,
@@ -134,7 +135,7 @@ pub async fn run(
     let mut replica = start::start(settings, &log_writer, plugins).await?;
     watch(&replica.server, log_writer)?;
     let (log, readiness) = (replica.log.clone(), replica.readiness.clone());
-    let prefixes = replica.service.prefixes.clone();
+    let prefixes = replica.prefixes.clone();
     let pool_read = replica.tree.pool_read();
     // The timeout counts from the start, as that of a readiness probe does.
     let waited = sleep(ready_timeout);
@@ -143,7 +144,7 @@ pub async fn run(
         refused = async {
             // A gateway that asked before would be refused.
             pool_read.await;
-            serve(&log, prefixes.as_ref(), &readiness, waited).await
+            serve(&log, &prefixes, &readiness, waited).await
         } => Err(refused.into()),
         signal = signals.next() => {
             first_step = StopStep::first(signal, replica.server.opened());
@@ -160,7 +161,7 @@ pub async fn run(
 /// Returns only if the replica must not serve.
 async fn serve(
     log: &ReplicatedLog,
-    prefixes: Option<&Prefixes>,
+    prefixes: &Prefixes,
     readiness: &Readiness,
     waited: impl Future<Output = ()>,
 ) -> ClusterError {
@@ -181,11 +182,9 @@ async fn serve(
 }
 
 /// Waits until this replica has the cluster's state and picks read it.
-async fn join(log: &ReplicatedLog, prefixes: Option<&Prefixes>) {
+async fn join(log: &ReplicatedLog, prefixes: &Prefixes) {
     log.ready().await;
-    if let Some(prefixes) = prefixes {
-        prefixes.joined().await;
-    }
+    prefixes.joined().await;
 }
 
 /// Starts a thread that ends the process when a serving thread or the main thread hangs.
@@ -276,7 +275,8 @@ impl RunningReplica {
 
     fn log_step(&self, step: StopStep, activity: GatewayActivity) {
         let since_signal_ms = u64::try_from(activity.since_signal.as_millis()).unwrap_or(u64::MAX);
-        let (connections, streams) = (activity.connections, self.service.bounds.streams());
+        let (connections, streams) =
+            (activity.connections, self.pools.load().common.service.process.bounds.streams());
         tracing::info!(since_signal_ms, connections, streams, "{step}");
     }
 
@@ -285,7 +285,9 @@ impl RunningReplica {
             StopStep::Drain | StopStep::End => {}
             StopStep::GoAway => self.server.go_away(),
             StopStep::Leave => {
-                if let Some(queue) = &self.service.queue {
+                for queue in
+                    self.pools.load().served().iter().filter_map(|pool| pool.service.queue.as_ref())
+                {
                     queue.close();
                 }
                 self.server.go_away();

@@ -34,6 +34,8 @@ pub struct Settings {
     pub pool: PoolReference,
     /// Where the `EndpointPickerConfig` is read from.
     pub configuration: ConfigSource,
+    /// Whether changes of that file take effect.
+    pub follows_configuration: bool,
     pub serving: Serving,
     pub bounds: bounds::ConnectionLimits,
     pub scraping: Scraping,
@@ -87,6 +89,8 @@ pub struct PoolReference {
     pub name: Option<String>,
     pub namespace: String,
     pub group: PoolGroup,
+    /// Instead of `name`, the labels of several pools; empty for all of the namespace.
+    pub selector: Option<String>,
     /// Which pods serve, where no `InferencePool` says so.
     pub selected: Option<SelectedPods>,
     /// The Deployment or `StatefulSet` that this picker belongs to, as the name of its pod says.
@@ -118,18 +122,17 @@ impl PoolReference {
 
     /// What to follow at the API server; `None` if neither a pool nor pods are named.
     pub(super) fn source(&self) -> Option<SourceSettings> {
-        let endpoints = match (&self.selected, &self.name) {
-            (Some(SelectedPods { labels, ports }), _) => {
+        let group = match self.group {
+            PoolGroup::V1 => KindGroup::Networking,
+            PoolGroup::V1Alpha2 => KindGroup::NetworkingExperimental,
+        };
+        let endpoints = match (&self.selected, &self.name, &self.selector) {
+            (Some(SelectedPods { labels, ports }), _, _) => {
                 PodChoice::Selector { labels: labels.clone(), ports: ports.clone() }
             }
-            (None, Some(name)) => {
-                let group = match self.group {
-                    PoolGroup::V1 => KindGroup::Networking,
-                    PoolGroup::V1Alpha2 => KindGroup::NetworkingExperimental,
-                };
-                PodChoice::Pool(PoolIdentity { group, name: name.clone() })
-            }
-            (None, None) => return None,
+            (None, Some(name), _) => PodChoice::Pool(PoolIdentity { group, name: name.clone() }),
+            (None, None, Some(labels)) => PodChoice::Pools { group, labels: labels.clone() },
+            (None, None, None) => return None,
         };
         Some(SourceSettings { namespace: self.namespace.clone(), endpoints })
     }
@@ -217,6 +220,7 @@ mod tests {
     #[test]
     fn metrics_call_a_pool_by_its_name_or_else_by_the_picker_s_workload() {
         let pool = |name: Option<&str>, selected| PoolReference {
+            selector: None,
             name: name.map(str::to_owned),
             namespace: "models".to_owned(),
             group: PoolGroup::V1,

@@ -4,11 +4,7 @@ use std::{env, num::NonZeroUsize, sync::Arc, thread};
 
 use convoy_credentials::{CredentialFiles, Credentials};
 use convoy_http2::Limits;
-use convoy_notation::document::{Document, DocumentLines};
-use convoy_picking::{
-    config::{self, ConfigError, ConfigSource},
-    registry as plugins,
-};
+use convoy_picking::{config, registry as plugins};
 use convoy_raft::identity::ReplicaName;
 use convoy_replication::{
     cluster::{self, ClusterError, ReplicaHost, SiblingReplicas},
@@ -16,7 +12,6 @@ use convoy_replication::{
 };
 use convoy_serving::{
     bounds::Bounds,
-    extproc::RecentPicks,
     readiness::Readiness,
     server::{
         self, ExtProcServer,
@@ -29,7 +24,6 @@ use convoy_system::clock;
 use prometheus_client::registry::Registry;
 use rustls::crypto::ring;
 use tracing::Instrument as _;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     AdminAddress, ReplicaError, RunningReplica, Serving, Settings, Tls,
@@ -39,9 +33,11 @@ use super::{
     summary::Summary,
 };
 use crate::{
-    admin, certificate_renewal, health, listening,
+    admin, certificate_renewal,
+    directory::located,
+    health, listening,
     logging::LogWriter,
-    metrics_port::{self, PageReaders, PageTls},
+    metrics_port::{self, PageReaders, PageTls, ShownMetrics},
     pool::SOURCES,
     scrape::ScrapeConnections,
     traces::TraceExport,
@@ -55,20 +51,24 @@ pub(super) async fn start(
 ) -> Result<RunningReplica, ReplicaError> {
     // Only this call installs a provider, so an error means that it is installed.
     let _ = ring::default_provider().install_default();
-    let traces = settings.traces.as_ref().and_then(TraceExport::start).unzip();
+    let (exported, traces) = settings.traces.as_ref().and_then(TraceExport::start).unzip();
     let span = tracing::info_span!("start", replica = %settings.cluster.name);
-    start_traced(settings, log, plugins, traces).instrument(span).await
+    start_traced(settings, log, plugins, exported, traces).instrument(span).await
 }
 
 async fn start_traced(
     settings: Settings,
     log: &LogWriter,
     plugins: &plugins::Registry,
-    (exported, traces): (Option<TraceExport>, Option<Traces>),
+    exported: Option<TraceExport>,
+    traces: Option<Traces>,
 ) -> Result<RunningReplica, ReplicaError> {
     let plugins = plugins.with_sources(SOURCES);
     let checked = config::load(&settings.configuration, &settings.scraping.overrides, &plugins)
-        .map_err(|error| with_line(error, &settings.configuration))?;
+        .map_err(|error| {
+            let source = &settings.configuration;
+            located(error, &source.to_string(), &source.read().unwrap_or_default())
+        })?;
     for notice in settings.notices_with(&checked) {
         tracing::warn!(notice, "check this setting");
     }
@@ -92,11 +92,12 @@ async fn start_traced(
         )?,
         bounds: Bounds::new(limits),
         scrapes: scrapes.clone(),
-        recent_picks: ports.admin.as_ref().map(|_| RecentPicks::kept()).unwrap_or_default(),
+        keeps_picks: ports.admin.is_some(),
+        plugins,
         traces,
     };
     let mut core = ReplicaCore::new(&settings, &checked, resources, &mut registry)?;
-    let (service, log) = (core.service.clone(), core.log.clone());
+    let (pools, prefixes, log) = (core.pools.clone(), core.prefixes.clone(), core.log.clone());
     core.children.extend(certificate_renewal(tls, certificate.as_ref()));
     let (readiness, page) = (Readiness::default(), metrics_port::PublishedPage::default());
     let kubeconfig = settings.cluster.kubeconfig.as_deref();
@@ -105,7 +106,7 @@ async fn start_traced(
     core.children.extend([
         listening::child(health::port(ports.health, readiness.clone())),
         listening::child(metrics_port::port(ports.metrics, page.clone(), readers, metrics_tls)),
-        metrics_port::keeper(service.picks.clone(), service.requests.clone()),
+        metrics_port::keeper(pools.clone()),
     ]);
     let index_bytes_max = settings.cluster.index_bytes_max;
     let limits = admin::ProcessLimits { descriptors, scrapes, index_bytes_max };
@@ -113,33 +114,21 @@ async fn start_traced(
     core.children.push(admin::watcher(sources.clone(), &mut registry));
     if let (Some(listener), Some(address)) = (ports.admin, &settings.serving.admin) {
         let credentials = admin_credentials(address, &settings.cluster.name)?;
-        let historian = admin::historian(sources.history.clone(), service.picks.clone());
+        let historian = admin::historian(sources.history.clone(), pools.clone());
         core.children.push(historian);
         core.children.push(listening::child(admin::port(listener, credentials, sources)));
     }
     let tree = core.start(&settings, &mut registry).await?;
     let serving = server_settings(&settings.serving, certificate)?;
-    let server = ExtProcServer::start(ports.extproc, serving, service.clone(), readiness.clone())?;
+    let server = ExtProcServer::start(ports.extproc, serving, pools.clone(), readiness.clone())?;
     let older_names = if checked.older_metrics {
         metrics_port::OlderNames::Shown
     } else {
         metrics_port::OlderNames::Hidden
     };
-    page.publish(registry, older_names);
+    page.publish(ShownMetrics { registry, pools: Some(pools.clone()), older_names });
     Summary::new(&settings, &checked).log(addresses);
-    Ok(RunningReplica { server, service, readiness, tree, log, traces: exported })
-}
-
-/// Adds the number of the line to a mistake in the configuration.
-fn with_line(mut error: ConfigError, source: &ConfigSource) -> ConfigError {
-    if let ConfigError::Invalid { origin, invalid } = &mut error
-        && !invalid.path.steps().is_empty()
-        && let Ok(text) = source.read()
-        && let Some(line) = DocumentLines::new(&text).line_of(&invalid.path)
-    {
-        *origin = format!("{origin}, line {line}");
-    }
-    error
+    Ok(RunningReplica { server, pools, prefixes, readiness, tree, log, traces: exported })
 }
 
 /// The actor that renews the certificate for gateways, unless it is this process's own.
@@ -168,13 +157,13 @@ fn sources(
     readiness: Readiness,
     limits: admin::ProcessLimits,
 ) -> admin::Sources {
-    let written = settings.configuration.read().ok().and_then(|text| Document::parse(&text).ok());
     admin::Sources {
         replica: settings.cluster.name.to_string(),
-        pool: settings.pool.name.clone().unwrap_or_default(),
+        pool_name: settings.pool.name.clone().unwrap_or_default(),
         started_at: clock::now(),
         readiness,
-        service: core.service.clone(),
+        pools: core.pools.clone(),
+        pool: Arc::clone(&core.pools.load().common),
         siblings: siblings(&settings.cluster),
         log: core.log.clone(),
         gossip: core.gossip.clone(),
@@ -183,7 +172,6 @@ fn sources(
         listing: core.listing.clone(),
         limits,
         look: admin::PublishedLook::default(),
-        configuration: written.map(|written| xxh3_64(written.canonical().as_bytes())),
         in_kubernetes: env::var_os("KUBERNETES_SERVICE_HOST").is_some(),
     }
 }

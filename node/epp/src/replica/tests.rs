@@ -121,7 +121,7 @@ impl World {
         let starting = launch.each().unwrap().into_iter().map(|one| Running::start(one, &log));
         world.replicas = futures_util::future::join_all(starting).await;
         for Running { replica, .. } in &world.replicas {
-            let joined = join(&replica.log, replica.service.prefixes.as_ref());
+            let joined = join(&replica.log, &replica.prefixes);
             timeout(TEST_TIMEOUT, joined).await.unwrap();
             replica.readiness.set(LifePhase::Serving);
         }
@@ -277,12 +277,12 @@ async fn a_replica_that_cannot_write_its_log_serves_at_once() {
     // Nothing can be written there, as on a full disk.
     fs::create_dir_all(first.data_directory().join("replica.unfinished")).unwrap();
     let running = Running::start(first, &LogWriter::start(io::sink(), |_| {}).unwrap()).await;
-    let RunningReplica { log, readiness, service, .. } = &running.replica;
+    let RunningReplica { log, readiness, prefixes, .. } = &running.replica;
     let ready = eventually("a replica that serves", TEST_TIMEOUT, async || {
         (readiness.phase() == LifePhase::Serving).then_some(())
     });
     tokio::select! {
-        refused = serve(log, service.prefixes.as_ref(), readiness, pending()) => {
+        refused = serve(log, prefixes, readiness, pending()) => {
             unreachable!("{refused}")
         }
         ready = ready => ready.unwrap(),

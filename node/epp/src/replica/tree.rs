@@ -8,10 +8,13 @@ use std::{sync::Arc, time::Duration};
 
 use convoy_picking::{
     config::MetricsReading,
-    endpoints::{EndpointSource, ScrapeDuty, ScrapePace, ScrapedLoad, SourceUnusable},
+    endpoints::{EndpointSource, ListedPool, ScrapeDuty, ScrapePace, ScrapedLoad, SourceUnusable},
 };
 use convoy_replication::gossip::{self, GossiperParts};
-use convoy_serving::published::{PublishedPolicies, PublishedView};
+use convoy_serving::{
+    pools::PublishedPools,
+    published::{PublishedPolicies, PublishedView},
+};
 use convoy_supervision::{ActorMetrics, CallError, ChildSpec, Policy, Supervisor, call, rewire};
 use convoy_system::{clock, intake::Intake};
 use prometheus_client::registry::Registry;
@@ -20,7 +23,7 @@ use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
     pool::{
-        PoolGauges, Relist, SetAsideMetrics, SourceMetrics,
+        Relist, SourceMetrics,
         book::{self, BookMessage, EndpointBook},
         discovery::{self, SourceFollower},
     },
@@ -32,9 +35,9 @@ use crate::{
 
 /// Settings of the tree.
 #[derive(Clone)]
-pub struct Settings {
-    /// The name of the pool, a label of its gauges.
-    pub pool: String,
+pub struct TreeSettings {
+    /// Those that get their own part of the view.
+    pub pools: Option<PublishedPools>,
     pub discovery: DiscoverySettings,
     /// Counts accepted and refused lists.
     pub listing: SourceMetrics,
@@ -45,7 +48,7 @@ pub struct Settings {
     pub limits: PageLimits,
     /// To model servers.
     pub connections: ScrapeConnections,
-    /// Older loads do not count in the pool's gauges.
+    /// Older loads are unknown.
     pub load_age_max: Duration,
     /// This replica's name in gossip, and the connection between its gossiper and the others.
     pub gossip: gossip::GossipHandle,
@@ -61,6 +64,8 @@ pub struct DiscoverySettings {
     pub source: Arc<dyn EndpointSource>,
     /// Where priorities and rewrites are published.
     pub policies: PublishedPolicies,
+    /// Where the pools are published, if the source lists several.
+    pub listed: watch::Sender<Option<Vec<ListedPool>>>,
 }
 
 /// Why the actors cannot start.
@@ -109,26 +114,31 @@ const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Loads the endpoints and starts the actors, `others` after those that keep the pool; `view` holds
 /// the endpoints when this returns. Registers their metrics in `registry`.
 pub async fn start(
-    settings: Settings,
+    settings: TreeSettings,
     view: PublishedView,
     others: Vec<ChildSpec>,
     registry: &mut Registry,
 ) -> Result<ActorTree, TreeError> {
-    let Settings { pool, discovery, metrics: reading, refresh_interval, limits, .. } = settings;
+    let TreeSettings { pools, discovery, metrics: reading, refresh_interval, limits, .. } =
+        settings;
     let (load_age_max, metrics) = (settings.load_age_max, settings.actors);
-    let published = book::Arguments { published: view.clone(), slots: Arc::default() };
+    let published = book::BookArguments { published: view.clone(), slots: Arc::default(), pools };
     let facts = Intake::new(FACTS_WAITING_MAX);
     metrics.register(registry);
     settings.listing.register(registry);
     let relists = Intake::new(RELISTS_WAITING_MAX);
-    let DiscoverySettings { name, source, policies } = discovery;
-    let following = discovery::Arguments::new(source, policies, facts.clone(), settings.listing);
+    let DiscoverySettings { name, source, policies, listed } = discovery;
+    let following = discovery::DiscoveryArguments::new(
+        source,
+        policies,
+        listed,
+        facts.clone(),
+        settings.listing,
+    );
     // The pool is there before anything serves.
     following.seed(&published)?;
     let (synced, asked) = (following.synced(), relists.clone());
     let discovery = essential(name, SourceFollower, following, move |actor| rewire(&asked, actor));
-    PoolGauges { view: view.clone(), pool, load_age_max }.register(registry);
-    registry.register_collector(Box::new(SetAsideMetrics { view: view.clone(), load_age_max }));
 
     let gossiped = Intake::new(FACTS_WAITING_MAX);
     let mut children = vec![book_spec(published, facts.clone(), gossiped.clone(), relists.clone())];
@@ -171,7 +181,7 @@ pub async fn start(
 }
 
 fn book_spec(
-    arguments: book::Arguments,
+    arguments: book::BookArguments,
     facts: Intake<BookMessage>,
     gossiped: Intake<Vec<ScrapedLoad>>,
     relists: Intake<Relist>,

@@ -78,8 +78,8 @@ pub fn ask(question: &AdminQuestion, place: &AdminTarget) -> Result<Bytes, AskEr
     let tls = place.files.as_ref().map(Credentials::of_operator).transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let address = &place.address;
-        let asked = timeout(ANSWER_TIMEOUT, connect(&path(question), address, tls)).await;
+        let (address, path) = (&place.address, path(question, place.pool.as_deref()));
+        let asked = timeout(ANSWER_TIMEOUT, connect(&path, address, tls)).await;
         asked.unwrap_or_else(|_| Err(AskError::TimedOut { address: address.clone() }))
     })
 }
@@ -90,18 +90,21 @@ pub(super) async fn ask_over(
     address: &str,
     socket: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<Bytes, AskError> {
-    get(&path(question), address, socket).await
+    get(&path(question, None), address, socket).await
 }
 
-fn path(question: &AdminQuestion) -> String {
-    match question {
+fn path(question: &AdminQuestion, pool: Option<&str>) -> String {
+    let path = match question {
         AdminQuestion::Status => "/v1/status".to_owned(),
         AdminQuestion::Queue => "/v1/queue".to_owned(),
         AdminQuestion::Picks => "/v1/picks?limit=20".to_owned(),
         AdminQuestion::Pick { request_id } => {
             format!("/v1/picks/{}", utf8_percent_encode(request_id, NON_ALPHANUMERIC))
         }
-    }
+    };
+    let Some(pool) = pool else { return path };
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!("{path}{separator}pool={}", utf8_percent_encode(pool, NON_ALPHANUMERIC))
 }
 
 async fn connect(path: &str, address: &str, tls: Option<ClientConfig>) -> Result<Bytes, AskError> {

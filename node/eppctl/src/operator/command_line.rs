@@ -19,6 +19,7 @@ eppctl queue [flags]
   shows which requests wait because the pool is full, by priority and tenant, on all replicas
 
   --address HOST:PORT   address of the picker's admin port, its --admin-listen (127.0.0.1:9011)
+  --pool NAME           of a picker that serves several pools, the one to show; without it, all
   --output text|json    text, or the picker's JSON unchanged (text)
   --cluster-cert FILE, --cluster-key FILE, --cluster-ca FILE
                         required if --admin-listen is not a loopback address: a certificate of
@@ -43,6 +44,8 @@ pub enum OperatorInvocation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminTarget {
     pub address: String,
+    /// One of the pools that the picker serves.
+    pub pool: Option<String>,
     /// Credentials for mutual TLS; `None`: no TLS.
     pub files: Option<CredentialFiles>,
 }
@@ -86,8 +89,15 @@ pub enum OperatorUsageError {
     Cut(#[from] lexopt::Error),
 }
 
-const FLAGS: [&str; 6] =
-    ["--address", "--output", "--cluster-cert", "--cluster-key", "--cluster-ca", "--help"];
+const FLAGS: [&str; 7] = [
+    "--address",
+    "--pool",
+    "--output",
+    "--cluster-cert",
+    "--cluster-key",
+    "--cluster-ca",
+    "--help",
+];
 
 /// Parses the arguments that follow `status`, `explain` or `queue`, whose query is `first`.
 pub fn read(
@@ -96,12 +106,13 @@ pub fn read(
 ) -> Result<OperatorInvocation, OperatorUsageError> {
     let mut parser = Parser::from_args(arguments);
     let (mut question, mut address) = (first, "127.0.0.1:9011".to_owned());
-    let mut output = AnswerFormat::default();
+    let (mut output, mut pool) = (AnswerFormat::default(), None);
     let (mut certificate, mut key, mut authority) = (None, None, None);
     while let Some(argument) = parser.next()? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(OperatorInvocation::Help),
             Arg::Long("address") => address = parser.value()?.string()?,
+            Arg::Long("pool") => pool = Some(parser.value()?.string()?),
             Arg::Long("cluster-cert") => certificate = Some(parser.value()?.into()),
             Arg::Long("cluster-key") => key = Some(parser.value()?.into()),
             Arg::Long("cluster-ca") => authority = Some(parser.value()?.into()),
@@ -132,7 +143,11 @@ pub fn read(
         }
         _ => return Err(OperatorUsageError::Incomplete),
     };
-    Ok(OperatorInvocation::Question { question, place: AdminTarget { address, files }, output })
+    Ok(OperatorInvocation::Question {
+        question,
+        place: AdminTarget { address, pool, files },
+        output,
+    })
 }
 
 fn unknown(flag: String) -> OperatorUsageError {
@@ -152,7 +167,7 @@ mod tests {
     fn a_request_id_makes_a_question_about_the_last_picks_one_about_a_request() {
         let question = |request_id: &str| AdminQuestion::Pick { request_id: request_id.to_owned() };
         let expected = |question, address: &str, output| {
-            let place = AdminTarget { address: address.to_owned(), files: None };
+            let place = AdminTarget { address: address.to_owned(), pool: None, files: None };
             Ok(OperatorInvocation::Question { question, place, output })
         };
         let usual = "127.0.0.1:9011";

@@ -46,7 +46,8 @@ fn one(pick: &PickReport, scorers: &[ScorerReport], width: Option<usize>) -> Str
     let model = if model.is_empty() { "no model" } else { model };
     let age = span(*age_ms);
     let by = if pick.replica.is_empty() { String::new() } else { format!(" by {}", pick.replica) };
-    push(format!("request {request_id} for {model}, {age} ago, decided{by} in {took_us} us"));
+    let pool = pick.pool.as_ref().map(|pool| format!(" in pool {pool}")).unwrap_or_default();
+    push(format!("request {request_id} for {model}{pool}, {age} ago, decided{by} in {took_us} us"));
     if let Some(queued_ms) = pick.figures.queued_ms.filter(|&queued_ms| 0 < queued_ms) {
         let behind = pick.figures.queued_behind.map(behind).unwrap_or_default();
         push(format!("waited {} for room in the pool{behind}", span(queued_ms)));

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use convoy_proto::admin::{
-    BoundStatus, EndpointStatus, MemberStatus, ProblemStatus, Role, StatusReport, TrafficFigures,
+    BoundStatus, EndpointStatus, MemberStatus, PoolStatus, ProblemStatus, Role, StatusReport,
+    TrafficFigures,
 };
 
 use super::table::{TextTable, known, percent, size, span};
@@ -26,7 +27,11 @@ pub(super) fn to_text(status: &StatusReport, width: Option<usize>) -> String {
         text.push('\n');
         replicas(status).write(&mut text, width);
     }
-    if !status.endpoints.is_empty() {
+    if let Some(served) = &status.pools {
+        text.push('\n');
+        pools(served).write(&mut text, width);
+        line(&mut text, "--pool NAME shows the endpoints of one");
+    } else if !status.endpoints.is_empty() {
         text.push('\n');
         endpoints(status, &mut text, width);
     }
@@ -52,6 +57,33 @@ fn problems(status: &StatusReport, text: &mut String) {
             line(text, &format!("! {what}"));
         }
     }
+}
+
+fn pools(pools: &[PoolStatus]) -> TextTable {
+    let heading = [
+        "POOL",
+        "SERVICE",
+        "READY",
+        "WAITING",
+        "REQUESTS",
+        "ERRORS",
+        "FIRST TOKEN",
+        "CONFIGURATION",
+    ];
+    let mut table = TextTable::under(&heading);
+    for pool in pools {
+        table.row([
+            pool.name.clone(),
+            pool.service.clone(),
+            format!("{} of {}", pool.endpoints_ready, pool.endpoints),
+            pool.waiting.to_string(),
+            pool.traffic.requests.to_string(),
+            pool.traffic.errors.to_string(),
+            known(pool.traffic.first_token_ms.map(span)),
+            pool.configuration.clone(),
+        ]);
+    }
+    table
 }
 
 fn bounds(bounds: &[BoundStatus]) -> TextTable {

@@ -21,6 +21,8 @@ pub struct ApiObject {
     pub metadata: ObjectMeta,
     pub spec: Option<Box<RawValue>>,
     pub status: Option<Box<RawValue>>,
+    /// Of a `ConfigMap`.
+    pub data: Option<Box<RawValue>>,
 }
 
 #[derive(Deserialize)]
@@ -31,6 +33,8 @@ struct WireObject {
     spec: Option<Box<RawValue>>,
     #[serde(default)]
     status: Option<Box<RawValue>>,
+    #[serde(default)]
+    data: Option<Box<RawValue>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -49,7 +53,7 @@ struct WireMetadata {
 
 impl<'de> Deserialize<'de> for ApiObject {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let WireObject { metadata, spec, status } = WireObject::deserialize(deserializer)?;
+        let WireObject { metadata, spec, status, data } = WireObject::deserialize(deserializer)?;
         let metadata = ObjectMeta {
             name: metadata.name,
             namespace: metadata.namespace,
@@ -62,7 +66,7 @@ impl<'de> Deserialize<'de> for ApiObject {
             deletion_timestamp: metadata.deletion_timestamp.map(Time),
             ..ObjectMeta::default()
         };
-        Ok(Self { metadata, spec, status })
+        Ok(Self { metadata, spec, status, data })
     }
 }
 
@@ -94,6 +98,13 @@ impl ApiObject {
         kind: Kind,
     ) -> Result<T, Unreadable> {
         self.read_part(kind, "status", self.status.as_deref())
+    }
+
+    pub(super) fn read_data<T: DeserializeOwned + Default>(
+        &self,
+        kind: Kind,
+    ) -> Result<T, Unreadable> {
+        self.read_part(kind, "data", self.data.as_deref())
     }
 
     fn read_part<T: DeserializeOwned + Default>(

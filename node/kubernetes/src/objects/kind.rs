@@ -37,6 +37,7 @@ impl KindGroup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     Pod,
+    ConfigMap,
     /// `inference.networking.k8s.io/v1`
     PoolV1,
     /// `inference.networking.x-k8s.io/v1alpha2`
@@ -62,6 +63,7 @@ impl Kind {
         let llm_d = KindGroup::LlmD.name();
         match self {
             Self::Pod => ["", "v1", "Pod", "pods"],
+            Self::ConfigMap => ["", "v1", "ConfigMap", "configmaps"],
             Self::PoolV1 => [KindGroup::Networking.name(), "v1", "InferencePool", "inferencepools"],
             Self::PoolV1Alpha2 => [experimental, "v1alpha2", "InferencePool", "inferencepools"],
             Self::ObjectiveV1 => [llm_d, "v1", "InferenceObjective", "inferenceobjectives"],

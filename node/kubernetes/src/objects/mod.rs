@@ -6,8 +6,10 @@ mod api_object;
 
 pub use api_object::ApiObject;
 
+mod config_map;
 mod kind;
 
+pub use config_map::ConfigMap;
 pub use kind::{Kind, KindGroup};
 
 mod pod;

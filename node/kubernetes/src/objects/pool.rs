@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use convoy_picking::endpoints::PickerService;
 use serde::Deserialize;
 
 use super::{ApiObject, Kind, Unreadable};
@@ -9,9 +10,20 @@ use super::{ApiObject, Kind, Unreadable};
 /// Target ports of a pool at most; its definition allows no more.
 const PORTS_MAX: usize = 8;
 
+/// The annotation by which a pool names the `ConfigMap` with its configuration.
+const CONFIGURATION: &str = "convoy/config-map";
+
+/// The port of a picker's Service, unless the pool names another.
+const PICKER_PORT: u16 = 9002;
+
 /// Which pods serve a pool, and where.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InferencePool {
+    pub name: String,
+    /// What gateways call for its picks.
+    pub picker: PickerService,
+    /// Where its own configuration is: `CONFIGMAP` or `CONFIGMAP/KEY`.
+    pub configuration: Option<String>,
     /// The pool's own labels, which objectives may select it by.
     pub labels: BTreeMap<String, String>,
     /// Labels that a pod of the pool carries. Empty only where the API server has selected the pods.
@@ -25,6 +37,16 @@ pub struct InferencePool {
 struct SpecV1 {
     selector: Selector,
     target_ports: Vec<TargetPort>,
+    endpoint_picker_ref: PickerReference,
+}
+
+/// In v1 it has `port`, in v1alpha2 `port_number`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PickerReference {
+    name: String,
+    port: Option<TargetPort>,
+    port_number: Option<u16>,
 }
 
 #[derive(Default, Deserialize)]
@@ -44,18 +66,19 @@ struct TargetPort {
 struct SpecV1Alpha2 {
     selector: BTreeMap<String, String>,
     target_port_number: u16,
+    extension_ref: PickerReference,
 }
 
 impl InferencePool {
     /// Reads a pool of either version.
     pub fn read(kind: Kind, object: &ApiObject) -> Result<Self, Unreadable> {
-        let (selector, ports) = if kind == Kind::PoolV1Alpha2 {
+        let (selector, ports, picker) = if kind == Kind::PoolV1Alpha2 {
             let spec: SpecV1Alpha2 = object.read_spec(kind)?;
-            (spec.selector, vec![spec.target_port_number])
+            (spec.selector, vec![spec.target_port_number], spec.extension_ref)
         } else {
             let spec: SpecV1 = object.read_spec(kind)?;
             let ports = spec.target_ports.iter().map(|port| port.number).collect();
-            (spec.selector.match_labels, ports)
+            (spec.selector.match_labels, ports, spec.endpoint_picker_ref)
         };
         let refused = |what: &str| {
             let (name, what) = (object.name().to_owned(), what.to_owned());
@@ -75,7 +98,22 @@ impl InferencePool {
         }
         distinct.truncate(PORTS_MAX);
         let labels = object.metadata.labels.clone().unwrap_or_default();
-        Ok(Self { labels, selector, ports: distinct })
+        let port = picker.port.map(|port| port.number).or(picker.port_number).or(Some(PICKER_PORT));
+        let picker =
+            PickerService { name: picker.name, namespace: object.metadata.namespace.clone(), port };
+        let annotations = object.metadata.annotations.as_ref();
+        let configuration = annotations
+            .and_then(|all| all.get(CONFIGURATION))
+            .map(|named| named.trim().to_owned())
+            .filter(|named| !named.is_empty());
+        Ok(Self {
+            name: object.name().to_owned(),
+            picker,
+            configuration,
+            labels,
+            selector,
+            ports: distinct,
+        })
     }
 
     /// The selector as the API server is asked by it: `app=vllm,model=llama`.

@@ -11,8 +11,8 @@ use crate::{
     watch::{Update, WatchFailure},
 };
 
-fn index() -> PolicyIndex {
-    PolicyIndex::new(PoolIdentity { group: KindGroup::Networking, name: "llama".to_owned() })
+fn llama() -> PoolIdentity {
+    PoolIdentity { group: KindGroup::Networking, name: "llama".to_owned() }
 }
 
 fn objective(kind: Kind, name: &str, spec: &Value) -> PolicyObject {
@@ -28,7 +28,7 @@ fn rewrite(name: &str, created: &str, spec: &Value) -> PolicyObject {
 
 #[test]
 fn an_objective_counts_for_the_pool_that_it_names() {
-    let mut index = index();
+    let mut index = PolicyIndex::default();
     let objectives = [
         ("here", json!({"priority": 7, "poolRef": {"name": "llama"}})),
         ("elsewhere", json!({"priority": 8, "poolRef": {"name": "other"}})),
@@ -41,7 +41,7 @@ fn an_objective_counts_for_the_pool_that_it_names() {
     ];
     let read = objectives.map(|(name, spec)| objective(Kind::ObjectiveV1Alpha2, name, &spec));
     index.set(Kind::ObjectiveV1Alpha2, read.into());
-    let policies = index.policies();
+    let policies = index.of(&llama(), &[].into());
     assert_eq!(
         ["here", "elsewhere", "older"].map(|name| policies.priority(Some(name), "")),
         [7, 0, 0]
@@ -74,7 +74,7 @@ fn a_source_that_starts_again_replaces_priorities_only_once_it_has_heard_of_all_
 
 #[test]
 fn an_objective_of_v1_names_several_pools_or_selects_them_and_goes_first() {
-    let mut index = index();
+    let mut index = PolicyIndex::default();
     let listed = json!({"priority": 1, "poolRefs": [{"name": "other"}, {"name": "llama"}]});
     let labelled = json!({"priority": 2, "poolSelector": {"matchLabels": {"tier": "gold"}}});
     index.set(
@@ -86,17 +86,19 @@ fn an_objective_of_v1_names_several_pools_or_selects_them_and_goes_first() {
     );
     let older = json!({"priority": 9, "poolRef": {"name": "llama"}});
     index.apply(Kind::ObjectiveV1Alpha2, objective(Kind::ObjectiveV1Alpha2, "listed", &older));
-    assert_eq!(index.policies().priority(Some("listed"), ""), 1);
-    assert_eq!(index.policies().priority(Some("labelled"), ""), 0, "the pool is not known yet");
+    assert_eq!(index.of(&llama(), &[].into()).priority(Some("listed"), ""), 1);
+    assert_eq!(
+        index.of(&llama(), &[].into()).priority(Some("labelled"), ""),
+        0,
+        "the pool is not known yet"
+    );
     let known = InferencePool::read(Kind::PoolV1, &object(&pool(&[8000]))).unwrap();
-    index.set_pool(Some(&known));
-    index.set_pool(None);
-    assert_eq!(index.policies().priority(Some("labelled"), ""), 2, "kept while the pool is away");
+    assert_eq!(index.of(&llama(), &known.labels).priority(Some("labelled"), ""), 2);
 }
 
 #[test]
 fn of_two_rewrites_of_a_model_the_older_counts() {
-    let mut index = index();
+    let mut index = PolicyIndex::default();
     let to = |target: &str| {
         json!({
             "poolRef": {"name": "llama"},
@@ -111,16 +113,16 @@ fn of_two_rewrites_of_a_model_the_older_counts() {
     let any =
         json!({"poolRef": {"name": "llama"}, "rules": [{"split": [{"modelRewrite": "any"}]}]});
     index.apply(Kind::Rewrite, rewrite("c", "2025-01-01T00:00:00Z", &any));
-    let policies = index.policies();
+    let policies = index.of(&llama(), &[].into());
     assert_eq!(policies.rewrite("chat", |_| 0), Some(("older", "b")));
     assert_eq!(policies.rewrite("other", |_| 0), Some(("any", "c")));
     index.delete(Kind::Rewrite, "b");
-    assert_eq!(index.policies().rewrite("chat", |_| 0), Some(("younger", "a")));
+    assert_eq!(index.of(&llama(), &[].into()).rewrite("chat", |_| 0), Some(("younger", "a")));
 }
 
 #[test]
 fn an_inference_model_is_a_priority_and_a_rewrite() {
-    let mut index = index();
+    let mut index = PolicyIndex::default();
     let model = object(&json!({
         "metadata": {"name": "chat"},
         "spec": {
@@ -132,7 +134,7 @@ fn an_inference_model_is_a_priority_and_a_rewrite() {
     }));
     let model = InferenceModel::read(&model).unwrap();
     index.apply(Kind::Model, PolicyObject::Model(model));
-    let policies = index.policies();
+    let policies = index.of(&llama(), &[].into());
     assert_eq!((policies.priority(None, "chat"), policies.priority(None, "other")), (1, -2));
     assert_eq!(policies.rewrite("chat", |_| 9), Some(("chat-v2", "chat")));
 }

@@ -37,6 +37,8 @@ pub struct Checked {
     pub metrics: Option<MetricsReading>,
     /// How model servers are asked for the models that a plugin answers clients with; `None` if none does.
     pub models: Option<MetricsSource>,
+    /// Whether that answer has the models of all pools that the replica serves.
+    pub models_of_all_pools: bool,
     /// In order of precedence; a request whose path no parser accepts is refused.
     pub parsers: Vec<Parser>,
     /// Who is refused when the pool is saturated.
@@ -133,6 +135,10 @@ pub(super) fn check(
         admission: admission::check(saturation, has_stages, &declared),
         flow_control: queues.then_some(flow_control.settings),
         tenants: tenant_limiter()?.map(|(limits, _)| limits.clone()),
+        models_of_all_pools: declared
+            .iter()
+            .flat_map(|declared| &declared.plugin.roles)
+            .any(|role| matches!(role, PluginRole::ModelsResponder { all_pools: true })),
         older_metrics: overrides.older_metrics.unwrap_or(gates.older_metrics),
         sessions,
         label_headers: declared.all(kind!(LabelHeaders)).flat_map(|(all, _)| all.clone()).collect(),

@@ -181,7 +181,7 @@ pub(super) fn models(
     notices: &mut Vec<String>,
 ) -> Option<MetricsSource> {
     let answers = |declared: &Declared<'_>| {
-        declared.plugin.roles.iter().any(|role| matches!(role, PluginRole::ModelsResponder))
+        declared.plugin.roles.iter().any(|role| matches!(role, PluginRole::ModelsResponder { .. }))
     };
     let source = declared.all(kind!(ModelsSource)).next();
     if !declared.iter().any(answers) {

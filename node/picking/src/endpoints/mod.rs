@@ -28,8 +28,8 @@ pub use scrape_duty::{ScrapeAttempt, ScrapeDuty};
 pub use scrape_pace::ScrapePace;
 pub use slots::Slots;
 pub use source::{
-    EndpointSource, ListedEndpoint, PoolEvent, SourceListener, SourceTask, SourceUnusable,
-    SourceUpdate,
+    EndpointSource, ListedEndpoint, ListedPool, PickerService, PoolConfiguration, PoolEvent,
+    SourceListener, SourceTask, SourceUnusable, SourceUpdate, all_endpoints,
 };
 pub use speeds::{PoolSpeeds, PromptWork};
 pub use standing::{EndpointEvent, EndpointTrouble, FAILURES_MAX, Standing};

@@ -1,6 +1,11 @@
 //! What every source of endpoints has in common, whether it reads a file or asks the API server.
 
-use std::{collections::BTreeMap, error::Error, fmt, pin::Pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    error::Error,
+    fmt,
+    pin::Pin,
+};
 
 use super::EndpointKey;
 use crate::policies::Policies;
@@ -11,10 +16,58 @@ pub enum SourceUpdate {
     Pool(PoolEvent),
     /// The priorities and rewrites in force, whole.
     Policies(Policies),
+    /// All pools, whole, from a source that [lists pools](EndpointSource::lists_pools). It sends neither of the above.
+    Pools(Vec<ListedPool>),
     /// The pool has been read for the first time.
     Synced,
     /// What the source has is invalid. What it reported before stays in force until it reports the pool again.
     Refused,
+}
+
+/// One of several pools, as their source describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedPool {
+    pub name: String,
+    pub service: PickerService,
+    /// `None`: the common one.
+    pub configuration: Option<PoolConfiguration>,
+    pub endpoints: Vec<ListedEndpoint>,
+    pub policies: Policies,
+}
+
+/// The endpoints of all `pools`. One that several have is described as the first has it.
+pub fn all_endpoints(pools: &[ListedPool]) -> Vec<ListedEndpoint> {
+    let mut addresses = BTreeSet::new();
+    let listed = pools.iter().flat_map(|pool| &pool.endpoints);
+    listed.filter(|endpoint| addresses.insert(endpoint.key.address)).cloned().collect()
+}
+
+/// The Service that gateways call for the picks of a pool. What is `None` may be anything.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PickerService {
+    pub name: String,
+    pub namespace: Option<String>,
+    pub port: Option<u16>,
+}
+
+impl fmt::Display for PickerService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        self.namespace.iter().try_for_each(|namespace| write!(f, ".{namespace}"))?;
+        self.port.iter().try_for_each(|port| write!(f, ":{port}"))
+    }
+}
+
+/// The `EndpointPickerConfig` that a pool should have, not checked yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PoolConfiguration {
+    Text {
+        /// Where it was read, for operators.
+        origin: String,
+        text: String,
+    },
+    /// Why there is no text.
+    Unreadable(String),
 }
 
 /// Takes each update, in order.
@@ -29,6 +82,11 @@ pub trait EndpointSource: Send + Sync + fmt::Debug {
     /// Blocks.
     fn first(&self) -> Result<Vec<SourceUpdate>, SourceUnusable> {
         Ok(Vec::new())
+    }
+
+    /// Whether it reports several pools instead of one. That never changes. Blocks.
+    fn lists_pools(&self) -> bool {
+        false
     }
 
     /// Reports what is in force, as far as it is known, and then every change. It is called again if the task ends or its

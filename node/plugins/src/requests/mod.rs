@@ -5,7 +5,7 @@ use convoy_picking::registry::{Build, PluginType};
 pub(super) const PLUGINS: &[PluginType] = &[
     ("agent-identity", Build::Read(agent_identity::build)),
     ("session-id-producer", Build::Read(session_id_producer::build)),
-    ("models-responder", Build::Plain(models_responder::build)),
+    ("models-responder", Build::Read(models_responder::build)),
     ("endpoint-pin-screener", Build::Plain(endpoint_pin_screener::build)),
     ("disaggregatedset-rollout-screener", Build::Read(disaggregatedset_rollout_screener::build)),
     (

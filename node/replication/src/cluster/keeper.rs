@@ -7,9 +7,10 @@
 
 mod differences;
 
+mod fair_parts;
 mod learned_capacity;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use convoy_picking::settings::{PrefixSettings, TextSizes};
 use convoy_prefix_index::ENDPOINTS_MAX;
@@ -18,7 +19,7 @@ use convoy_raft::{
     cluster::RoleView,
     machine::PublishedMachine,
 };
-use convoy_serving::published::PublishedView;
+use convoy_serving::{pools::PublishedPools, published::PublishedView};
 use convoy_system::clock;
 
 use self::differences::{ABSENT_MAX, Differences, IndexedPool};
@@ -85,7 +86,13 @@ impl PoolKeeper {
             let held = published.reader.endpoint(slot);
             held.is_some_and(|held| u64::from(held.capacity_blocks) / 16 * 15 <= held.held_blocks)
         };
-        let pool = IndexedPool { endpoints: &published.places, sizes, is_full: &is_full };
+        let ceilings = self.ceilings(published);
+        let pool = IndexedPool {
+            endpoints: &published.places,
+            sizes,
+            is_full: &is_full,
+            ceilings: &ceilings,
+        };
         let now = clock::now();
         let seen = self.gossip.status();
         let since = now.checked_sub(ABSENT_MAX).unwrap_or(now);
@@ -97,6 +104,19 @@ impl PoolKeeper {
             items.push(Item::Cluster(ClusterChange::BoundChanged { memberships_max }));
         }
         items
+    }
+
+    /// See [`fair_parts::ceilings`].
+    fn ceilings(&self, published: &PublishedMachine) -> BTreeMap<SocketAddr, u32> {
+        let pools = self.gossip.pools().map(PublishedPools::load_full);
+        let held = |address: &SocketAddr| {
+            let (_, indexed) = published.places.get(address)?;
+            Some((*address, published.reader.endpoint(indexed.slot)?.held_blocks))
+        };
+        let named = pools.iter().flat_map(|pools| pools.named.iter().flatten());
+        let held: Vec<_> =
+            named.map(|pool| pool.addresses.iter().filter_map(held).collect()).collect();
+        fair_parts::ceilings(&held, self.memberships_max)
     }
 
     /// Returns when the change is applied here, so that it is not proposed twice, or when its outcome is uncertain.

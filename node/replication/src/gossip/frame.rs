@@ -22,8 +22,6 @@ pub struct Cursor {
     sent: Option<u64>,
     /// While the changes take several frames: the next endpoint, and the update at which the first frame was made.
     partial: Option<(usize, u64)>,
-    /// The last change to the requests that wait here.
-    pub(super) queue: u64,
 }
 
 impl Cursor {
@@ -102,7 +100,7 @@ pub(super) fn next(
     }
     frame.complete = cursor.sent.is_none();
     // Changes since the first of several frames are sent after the last.
-    *cursor = Cursor { sent: Some(began_at), partial: None, ..*cursor };
+    *cursor = Cursor { sent: Some(began_at), partial: None };
     frame
 }
 

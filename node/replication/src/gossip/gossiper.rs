@@ -13,11 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use convoy_picking::endpoints::{ScrapeAttempt, ScrapeDuty, ScrapePace, ScrapedLoad};
-use convoy_serving::{
-    published::PublishedView,
-    queue::{ReportedQueue, RequestQueue},
-    tenants::{GossipedTenants, UntoldCharges},
-};
+use convoy_serving::published::PublishedView;
 use convoy_supervision::{ChildSpec, Inbox, Policy};
 use convoy_system::{
     clock,
@@ -36,7 +32,8 @@ use tokio::{
 use super::{
     frame::{Cursor, PendingChanges},
     handle::{GossipHandle, GossipMessage},
-    mesh::{HeardQueue, Mesh},
+    mesh::Mesh,
+    queues::{GossipedQueues, UntoldQueues},
 };
 use crate::links::PeerLife;
 
@@ -73,8 +70,7 @@ struct Gossiper {
     parts: GossiperParts,
     metrics: GossipMetrics,
     mesh: Mesh,
-    /// `None` if tenants have no limits.
-    tenants: Option<GossipedTenants>,
+    queues: GossipedQueues,
     streams: Vec<OutgoingStream>,
     /// A round was sent with hints since the next one was scheduled.
     sent_with_hints: bool,
@@ -98,7 +94,7 @@ struct OutgoingStream {
     to: PeerLife,
     frames: mpsc::Sender<Bytes>,
     cursor: Cursor,
-    charges: UntoldCharges,
+    untold: UntoldQueues,
     sent_at: Instant,
     full_state_at: Instant,
 }
@@ -118,12 +114,9 @@ impl GossiperParts {
 impl Gossiper {
     fn new(parts: GossiperParts, metrics: GossipMetrics, now: Instant) -> Self {
         parts.duty.send_replace(Arc::new(ScrapeDuty::All));
-        if let Some(queue) = parts.handle.queue() {
-            queue.forget_others();
-        }
-        Self {
+        let mut gossiper = Self {
             mesh: Mesh::new(parts.handle.identity().clone()),
-            tenants: parts.handle.tenants().cloned().map(GossipedTenants::new),
+            queues: GossipedQueues::default(),
             parts,
             metrics,
             streams: Vec::new(),
@@ -131,7 +124,9 @@ impl Gossiper {
             round_at: now,
             divided_at: now,
             tidied_at: now,
-        }
+        };
+        gossiper.follow_pools();
+        gossiper
     }
 
     async fn run(mut self, mut messages: Inbox<GossipMessage>, mut attempts: Inbox<ScrapeAttempt>) {
@@ -176,7 +171,7 @@ impl Gossiper {
                     to,
                     frames,
                     cursor,
-                    charges: UntoldCharges::default(),
+                    untold: UntoldQueues::default(),
                     sent_at: now,
                     full_state_at: now,
                 });
@@ -204,11 +199,9 @@ impl Gossiper {
             }
             GossipMessage::Ended { from, stream } => {
                 self.mesh.ended(&from, stream);
-                if let Some(queue) = self.parts.handle.queue()
-                    && !self.mesh.knows(from.start)
-                {
-                    queue.forget(from.start);
-                    queue.hears(self.mesh.hears());
+                if !self.mesh.knows(from.start) {
+                    self.queues.forget(from.start);
+                    self.queues.hears(self.mesh.hears());
                 }
             }
             GossipMessage::SendWithHints => {
@@ -220,29 +213,32 @@ impl Gossiper {
 
     /// Passes on what other replicas said of their waiting requests and their tenants.
     fn hear_queues(&mut self) {
-        let queue = self.parts.handle.queue();
-        for HeardQueue { from, begins, made_at, rows, tallies, tenants } in self.mesh.take_queues()
-        {
-            if let Some(queue) = queue {
-                queue.hear(from, begins, rows, tallies, made_at);
-            }
-            if let Some(known) = &mut self.tenants {
-                known.hear(from, begins, tenants, made_at);
+        self.follow_pools();
+        for heard in self.mesh.take_queues() {
+            let from = heard.from;
+            if self.queues.hear(heard) {
+                self.streams
+                    .iter_mut()
+                    .filter(|stream| stream.to.start == from)
+                    .for_each(OutgoingStream::rewind);
             }
         }
-        if let Some(queue) = queue {
-            queue.hears(self.mesh.hears());
+        self.queues.hears(self.mesh.hears());
+    }
+
+    fn follow_pools(&mut self) {
+        if self.parts.handle.pools().is_some_and(|pools| self.queues.follow(&pools.load())) {
+            self.streams.iter_mut().for_each(OutgoingStream::rewind);
         }
     }
 
     fn round(&mut self, now: Instant, sending: Sending) {
         self.round_at = now;
-        let queue = self.parts.handle.queue().map(RequestQueue::reported);
+        self.follow_pools();
+        self.queues.read();
         self.mesh.update(&self.parts.view.load());
-        if let Some(tenants) = &self.tenants {
-            tenants.collect(self.streams.iter_mut().map(|stream| &mut stream.charges));
-        }
-        self.send(now, sending, queue.unwrap_or_default());
+        self.queues.collect(self.streams.iter_mut().map(|stream| &mut stream.untold));
+        self.send(now, sending);
         let divide_interval = (self.parts.pace.interval() / 8).max(ROUND_INTERVAL);
         if divide_interval <= now.saturating_duration_since(self.divided_at) {
             self.divide(now);
@@ -269,34 +265,30 @@ impl Gossiper {
         self.tidied_at = now;
         let status = self.mesh.tidy(now);
         self.parts.view.token_lengths().forget_unless(|start| self.mesh.knows(start));
-        if let Some(tenants) = &mut self.tenants {
-            let is_silent = |start| self.mesh.silent(now).any(|silent| silent == start);
-            tenants.forget_unless(|start| self.mesh.knows(start) && !is_silent(start));
+        let silent: Vec<u64> = self.mesh.silent(now).collect();
+        self.queues.forget_unless(|start| self.mesh.knows(start) && !silent.contains(&start));
+        // Nobody gives way to requests of a replica that does not answer.
+        for replica in silent {
+            self.queues.forget(replica);
         }
-        if let Some(queue) = self.parts.handle.queue() {
-            // Nobody gives way to requests of a replica that does not answer.
-            self.mesh.silent(now).for_each(|silent| queue.forget(silent));
-            queue.hears(self.mesh.hears());
-        }
+        self.queues.hears(self.mesh.hears());
         self.metrics.replicas.set(i64::try_from(status.replicas.len()).unwrap_or(0));
         self.parts.handle.publish(status);
     }
 
     /// Sends a frame to every replica that has taken the last one and for which one is due.
-    fn send(&mut self, now: Instant, sending: Sending, reported: ReportedQueue) {
+    fn send(&mut self, now: Instant, sending: Sending) {
         self.streams.retain(|stream| !stream.frames.is_closed());
         // Most replicas have received the same, and get the same frame.
         let mut encoded: Vec<(Cursor, Cursor, Bytes)> = Vec::new();
         let mut served = Vec::with_capacity(self.streams.len());
-        let queue = self.parts.handle.queue();
         for stream in &mut self.streams {
             // A replica may be connected at two addresses, and receives gossip at one.
             if served.contains(&stream.to.start) {
                 continue;
             }
             served.push(stream.to.start);
-            let has_news = queue.is_some_and(|queue| queue.has_news(stream.cursor.queue));
-            if !has_news && stream.charges.is_empty() && !stream.is_due(&self.mesh, sending, now) {
+            if !self.queues.have_news(&stream.untold) && !stream.is_due(&self.mesh, sending, now) {
                 continue;
             }
             let Ok(permit) = stream.frames.try_reserve() else { continue };
@@ -313,16 +305,10 @@ impl Gossiper {
                 if frame.begins {
                     frame.text = self.parts.view.token_lengths().told();
                 }
-                if let Some(queue) = queue {
-                    frame.queue = queue.report(&mut to.queue, reported, now);
-                    reported.tallies.write(&mut frame);
-                }
-                if let Some(tenants) = &self.tenants {
-                    frame.tenants = tenants.tell(&mut stream.charges, frame.begins, now);
-                }
+                self.queues.tell(&mut frame, &mut stream.untold, now);
                 let frame = Bytes::from(frame.encode_to_vec());
-                // Charges are differences, of which each replica has its own.
-                if self.tenants.is_none() {
+                // Of queues and tenants, each replica has been told something else.
+                if self.queues.is_empty() {
                     encoded.push((stream.cursor, to, frame.clone()));
                 }
                 (to, frame)
@@ -336,6 +322,11 @@ impl Gossiper {
 }
 
 impl OutgoingStream {
+    /// Makes the next frame begin with the whole state.
+    fn rewind(&mut self) {
+        (self.cursor, self.untold) = Default::default();
+    }
+
     fn is_due(&self, mesh: &Mesh, sending: Sending, now: Instant) -> bool {
         let since = now.saturating_duration_since(self.sent_at);
         match mesh.pending(&self.cursor) {

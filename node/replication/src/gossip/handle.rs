@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use convoy_picking::endpoints::ScrapeAttempt;
 use convoy_raft::identity::ReplicaName;
-use convoy_serving::{queue::RequestQueue, tenants::TenantAccounts};
+use convoy_serving::pools::PublishedPools;
 use convoy_supervision::{Inbox, inbox};
 use convoy_system::{
     clock,
@@ -72,10 +72,8 @@ pub struct GossipHandle {
     status: Arc<ArcSwap<GossipStatus>>,
     /// Hints will be sent within a few milliseconds.
     hints_expected: Arc<AtomicBool>,
-    /// Empty if requests do not wait.
-    queue: Arc<OnceLock<RequestQueue>>,
-    /// Empty if tenants have no limits.
-    tenants: Arc<OnceLock<TenantAccounts>>,
+    /// Empty if only loads are shared.
+    pools: Arc<OnceLock<PublishedPools>>,
 }
 
 impl GossipHandle {
@@ -89,8 +87,7 @@ impl GossipHandle {
             starts: Arc::default(),
             status: Arc::default(),
             hints_expected: Arc::default(),
-            queue: Arc::default(),
-            tenants: Arc::default(),
+            pools: Arc::default(),
         }
     }
 
@@ -102,22 +99,13 @@ impl GossipHandle {
         handle
     }
 
-    /// Shares `queue` with the other replicas. Call it once, before the gossiper starts.
-    pub fn share_queue(&self, queue: RequestQueue) {
-        drop(self.queue.set(queue));
+    /// Shares the queues of `pools`, and what their tenants use, with the other replicas. Call it once.
+    pub fn share(&self, pools: PublishedPools) {
+        drop(self.pools.set(pools));
     }
 
-    pub(super) fn queue(&self) -> Option<&RequestQueue> {
-        self.queue.get()
-    }
-
-    /// Shares the accounts of `tenants` with the other replicas. Call it once, before the gossiper starts.
-    pub fn share_tenants(&self, tenants: TenantAccounts) {
-        drop(self.tenants.set(tenants));
-    }
-
-    pub(super) fn tenants(&self) -> Option<&TenantAccounts> {
-        self.tenants.get()
+    pub(crate) fn pools(&self) -> Option<&PublishedPools> {
+        self.pools.get()
     }
 
     /// This replica, as others know it.

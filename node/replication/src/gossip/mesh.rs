@@ -10,9 +10,8 @@ use std::{
 };
 
 use convoy_picking::endpoints::{ScrapeAttempt, ScrapeDuty, ScrapedLoad, View};
-use convoy_proto::replica::{Gossip, ModelText, QueuedTenant, TenantUse};
+use convoy_proto::replica::{Gossip, ModelText};
 use convoy_raft::identity::ReplicaName;
-use convoy_serving::queue::QueueTallies;
 use prost::Message as _;
 
 use super::{
@@ -20,6 +19,7 @@ use super::{
     duty,
     endpoints::{Attempt, GossipedEndpoints},
     frame::{self, Cursor, LatestChanges, PendingChanges},
+    queues::HeardQueues,
     remote_replica::RemoteReplica,
     wire::Garbled,
 };
@@ -58,22 +58,9 @@ pub struct Mesh {
     latest: LatestChanges,
     status: GossipStatus,
     /// What replicas said of their queues since the last [`Self::take_queues`].
-    queues: Vec<HeardQueue>,
+    queues: Vec<HeardQueues>,
     /// What they have observed of prompts, by their starts, since the last [`Self::take_text`].
     text: Vec<(u64, Vec<ModelText>)>,
-}
-
-/// What a replica said of its waiting requests, and of what tenants use.
-#[derive(Debug)]
-pub(super) struct HeardQueue {
-    /// The replica's start.
-    pub(super) from: u64,
-    /// What it said before does not count.
-    pub(super) begins: bool,
-    pub(super) made_at: Instant,
-    pub(super) rows: Vec<QueuedTenant>,
-    pub(super) tallies: QueueTallies,
-    pub(super) tenants: Vec<TenantUse>,
 }
 
 impl Mesh {
@@ -177,14 +164,10 @@ impl Mesh {
         // Replicas of the previous release do not say when a frame was made.
         let late = frame.sent_ms.map(|sent_ms| self.delays.late(from.start, sent_ms, now));
         let made_at = now.checked_sub(late.unwrap_or_default()).unwrap_or(now);
-        let rows = std::mem::take(&mut frame.queue);
-        let tenants = std::mem::take(&mut frame.tenants);
-        // Unchanged ones as well: what a silent replica said was forgotten.
-        let tallies = QueueTallies::read(&frame);
         if begins {
             self.text.push((from.start, std::mem::take(&mut frame.text)));
         }
-        self.queues.push(HeardQueue { from: from.start, begins, made_at, rows, tallies, tenants });
+        self.queues.push(HeardQueues::take_from(&mut frame, from.start, made_at));
         let loads = sender.apply(frame, &mut self.endpoints, counting, made_at, now)?;
         if complete && let Some(mut other) = self.joining.remove(&from.start) {
             other.join(self.others.remove(&from.start).as_ref(), &mut self.endpoints, now);
@@ -205,7 +188,7 @@ impl Mesh {
     }
 
     /// What replicas have said of their queues since the last call.
-    pub(super) fn take_queues(&mut self) -> Vec<HeardQueue> {
+    pub(super) fn take_queues(&mut self) -> Vec<HeardQueues> {
         std::mem::take(&mut self.queues)
     }
 

@@ -17,6 +17,8 @@ mod handle;
 
 mod mesh;
 
+mod queues;
+
 mod endpoints;
 
 mod remote_replica;

@@ -20,7 +20,6 @@ use convoy_raft::{
     machine::{ApplyNotice, IndexedEndpoints, ItemOutcome},
 };
 use convoy_serving::{
-    metrics::PickMetrics,
     prefix::{IndexSource, PrefixMetrics, Prefixes, SightingLimits},
     published::PublishedView,
 };
@@ -75,9 +74,8 @@ impl SightingRoads {
         view: PublishedView,
         log: ReplicatedLog,
         registry: &mut Registry,
-        picks: PickMetrics,
     ) -> Self {
-        let metrics = PrefixMetrics::register(registry, picks);
+        let metrics = PrefixMetrics::register(registry);
         let lengths = view.token_lengths().clone();
         Self {
             prefixes: Prefixes::new(params, settings, limits, metrics.clone(), lengths),

@@ -27,7 +27,7 @@ use super::{
     refusal::RequestRefusal,
     request_trace::RequestTrace,
     response_watch::ResponseWatch,
-    service::Service,
+    service::PoolService,
     thread_context::ThreadContext,
 };
 use crate::{metrics::Bound, spans, tenants::TenantCharge};
@@ -79,8 +79,8 @@ pub struct Exchange {
     /// The request, until it is answered.
     request: Option<Box<IncomingRequest>>,
     watch: Option<Box<ResponseWatch>>,
-    /// Whether the stream is within the bound on streams. If not it is refused at once.
-    admitted: bool,
+    /// Why the stream is refused at once. It does not count in the bound on streams then.
+    turned_away: Option<Box<RequestRefusal>>,
     /// Whether the last message was a copy, to which the gateway expects no answer.
     is_copy: bool,
     /// The last [`Self::holds`] that the bounds account for.
@@ -101,13 +101,22 @@ const HEADERS_FREE_BYTES: usize = 4 << 10;
 
 impl Exchange {
     /// Begins to serve a stream when its first message comes.
-    pub fn open(caller: CallingGateway, context: &ThreadContext, now: Instant) -> Self {
+    pub fn open(context: &ThreadContext, now: Instant) -> Self {
+        Self::new(CallingGateway::default(), context.service.admit_stream().err(), now)
+    }
+
+    /// The same for a stream of `caller` that was admitted, or gets `refusal` whatever it says.
+    pub(crate) fn new(
+        caller: CallingGateway,
+        refusal: Option<RequestRefusal>,
+        now: Instant,
+    ) -> Self {
         Self {
             record: RequestRecord::new(now),
             conversation: None,
             request: None,
             watch: None,
-            admitted: context.service.bounds.admit_stream(),
+            turned_away: refusal.map(Box::new),
             is_copy: false,
             held_bytes: 0,
             queued: None,
@@ -127,8 +136,8 @@ impl Exchange {
     ) -> Result<Flow, StreamError> {
         let message_bytes = message.len();
         let request = hot::decode(message)?;
-        if !self.admitted {
-            return Ok(self.refuse_stream(&request, context));
+        if let Some(refusal) = self.turned_away.as_deref().cloned() {
+            return Ok(self.refuse_stream(&request, refusal, context));
         }
         self.is_copy = request.observability_mode;
         let Some(question) = request.question.filter(|_| !self.is_copy) else {
@@ -221,8 +230,8 @@ impl Exchange {
         self.conversation = None;
         self.request = None;
         self.account(context);
-        if self.admitted {
-            context.service.bounds.stream_closed();
+        if self.turned_away.is_none() {
+            context.service.stream_closed();
         }
         self.charge(context);
         self.settle_with_tenant(&context.service);
@@ -262,9 +271,7 @@ impl Exchange {
         let next = conversation.on(input, &mut answers)?;
         if !self.account(context) {
             if !self.is_responding() {
-                context.service.streams.refused_by(Bound::BodiesBytes);
-                let bytes_max = context.service.bounds.limits().bodies_bytes_max;
-                return Ok(self.refuse(RequestRefusal::BodiesTooLarge { bytes_max }, context));
+                return Ok(self.refuse(context.service.refuse_body(), context));
             }
             if let Some(conversation) = &mut self.conversation {
                 conversation.stop_holding(&mut answers);
@@ -431,7 +438,7 @@ impl Exchange {
     ) -> Result<Input, RequestRefusal> {
         let RequestBody { body: chunk, end_of_stream } = body;
         let chunk = detached(chunk, message_bytes);
-        let bytes_max = context.service.bounds.limits().body_bytes_max;
+        let bytes_max = context.service.process.bounds.limits().body_bytes_max;
         let too_large = || {
             context.service.streams.refused_by(Bound::BodyBytes);
             Err(RequestRefusal::BodyTooLarge { bytes_max })
@@ -552,10 +559,14 @@ impl Exchange {
         self.refuse(RequestRefusal::Late { within }, context)
     }
 
-    /// Refuses the first message of a stream beyond the bound, whether a request or a response begins
+    /// Refuses the first message of a stream that is turned away, whether a request or a response begins
     /// with it. A message that needs no answer gets none.
-    fn refuse_stream(&mut self, request: &EnvoyRequest, context: &mut ThreadContext) -> Flow {
-        context.service.streams.refused_by(Bound::Streams);
+    fn refuse_stream(
+        &mut self,
+        request: &EnvoyRequest,
+        refusal: RequestRefusal,
+        context: &mut ThreadContext,
+    ) -> Flow {
         if request.question.is_none() || request.observability_mode {
             return Flow::Finished;
         }
@@ -565,8 +576,7 @@ impl Exchange {
             }
             _ => ErrorFormat::default(),
         };
-        let streams_max = context.service.bounds.limits().streams_max;
-        self.refuse_as(format, RequestRefusal::TooManyStreams { streams_max }, context)
+        self.refuse_as(format, refusal, context)
     }
 
     /// Answers Envoy directly, and ends the conversation.
@@ -602,7 +612,7 @@ impl Exchange {
     }
 
     /// Replaces what the tenant was charged by what the request has used.
-    fn settle_with_tenant(&mut self, service: &Service) {
+    fn settle_with_tenant(&mut self, service: &PoolService) {
         if let Some((charge, tenants)) = self.tenant_charge.take().zip(service.tenants.as_ref()) {
             // A client may leave between the usage and the end.
             let usage =
@@ -624,13 +634,13 @@ impl Exchange {
 
     /// Attaches log lines and the spans of plugins to this request until the guard is dropped.
     fn enter_trace(&self, context: &ThreadContext) -> Option<ContextGuard> {
-        context.service.traces.as_ref()?;
+        context.service.process.traces.as_ref()?;
         Some(self.trace.as_ref().map_or_else(spans::enter_unsampled, |trace| trace.enter()))
     }
 
     /// Begins the span of the request whose headers have come, if requests are traced and this one is sampled.
     fn begin_trace(&mut self, context: &mut ThreadContext) {
-        let (Some(traces), Some(request)) = (&context.service.traces, &self.request) else {
+        let (Some(traces), Some(request)) = (&context.service.process.traces, &self.request) else {
             return;
         };
         self.trace = RequestTrace::begin(
@@ -660,7 +670,7 @@ fn asks_for_models(request: &IncomingRequest) -> bool {
 fn charge_tenant(
     request: &IncomingRequest,
     record: &RequestRecord,
-    service: &Service,
+    service: &PoolService,
     now: Instant,
 ) -> Result<Option<Box<TenantCharge>>, RequestRefusal> {
     let Some(tenants) = service.tenants.as_ref().filter(|_| record.has_body) else {

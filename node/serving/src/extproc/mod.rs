@@ -24,7 +24,7 @@ mod reporting;
 
 mod service;
 
-pub use service::{Behaviour, Service};
+pub use service::{Behaviour, PoolService, ProcessService};
 
 mod request_trace;
 

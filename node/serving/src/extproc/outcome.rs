@@ -11,7 +11,7 @@ use convoy_proto::hot::HeaderList;
 use convoy_system::clock;
 use smallvec::SmallVec;
 
-use super::{picked_endpoint::PickedEndpoint, record::RequestRecord, service::Service};
+use super::{picked_endpoint::PickedEndpoint, record::RequestRecord, service::PoolService};
 use crate::prefix::{AnswerChain, PromptScratch, Sighting};
 
 /// An answer that has gone on for so long goes well: some take minutes.
@@ -74,7 +74,7 @@ impl OutcomeWatch {
         &mut self,
         headers: &HeaderList,
         record: &RequestRecord,
-        service: &Service,
+        service: &PoolService,
         now: Instant,
     ) {
         if record.response.is_rerouted {
@@ -96,7 +96,7 @@ impl OutcomeWatch {
     }
 
     /// The gateway found nobody at the picked endpoint, and sent the request to another.
-    fn follow_served(&mut self, record: &RequestRecord, service: &Service, now: Instant) {
+    fn follow_served(&mut self, record: &RequestRecord, service: &PoolService, now: Instant) {
         learn(&self.endpoint, EndpointEvent::Failed, now);
         self.count(AnswerSum::Bypassed);
         let sighting = self.sightings.pop();
@@ -119,7 +119,7 @@ impl OutcomeWatch {
     }
 
     /// Takes a piece of the body.
-    pub(super) fn on_chunk(&mut self, chunk: &[u8], service: &Service, now: Instant) {
+    pub(super) fn on_chunk(&mut self, chunk: &[u8], service: &PoolService, now: Instant) {
         if self.phase == AnswerPhase::Over || chunk.is_empty() {
             return;
         }
@@ -147,7 +147,7 @@ impl OutcomeWatch {
     }
 
     /// The answer is whole.
-    pub(super) fn on_end(&mut self, record: &RequestRecord, service: &Service, now: Instant) {
+    pub(super) fn on_end(&mut self, record: &RequestRecord, service: &PoolService, now: Instant) {
         if self.phase != AnswerPhase::Over {
             self.count_tokens(record, now);
         }
@@ -185,7 +185,7 @@ impl OutcomeWatch {
     }
 
     /// The gateway will not show the answer, which is no fault of the endpoint's.
-    pub(super) fn lose_sight(mut self, service: &Service) {
+    pub(super) fn lose_sight(mut self, service: &PoolService) {
         confirm(&self.sightings, service);
         if matches!(self.phase, AnswerPhase::Awaited | AnswerPhase::Begun { .. }) {
             for endpoint in std::iter::once(&self.endpoint).chain(&self.prefill) {
@@ -195,7 +195,7 @@ impl OutcomeWatch {
         self.phase = AnswerPhase::Over;
     }
 
-    fn fail(&mut self, error: AnswerError, service: &Service, now: Instant) {
+    fn fail(&mut self, error: AnswerError, service: &PoolService, now: Instant) {
         if let Some(prefixes) = &service.prefixes {
             for sighting in self.sightings.drain(..) {
                 prefixes.withdraw(&sighting);
@@ -237,7 +237,7 @@ pub(super) fn sent(
     picked: &PickedEndpoint,
     has_body: bool,
     observed: bool,
-    service: &Service,
+    service: &PoolService,
     now: Instant,
 ) {
     for endpoint in picked.stages() {
@@ -266,7 +266,7 @@ fn presume_well(endpoint: &PoolEndpoint, now: Instant) {
     }
 }
 
-fn confirm(sightings: &[Sighting], service: &Service) {
+fn confirm(sightings: &[Sighting], service: &PoolService) {
     if let Some(prefixes) = &service.prefixes {
         for sighting in sightings {
             prefixes.confirm(sighting);

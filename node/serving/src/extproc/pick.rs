@@ -19,7 +19,7 @@ use super::{
     recent_picks::PickScores,
     record::{PickOutcome, PickRecord, RequestRecord},
     refusal::RequestRefusal,
-    service::Service,
+    service::PoolService,
     sessions,
     thread_context::ThreadContext,
 };
@@ -88,7 +88,7 @@ pub(super) fn least_reading(
     request: &IncomingRequest,
     chunks: &[Bytes],
     record: &RequestRecord,
-    service: &Service,
+    service: &PoolService,
     scratch: &mut PromptScratch,
     now: Instant,
 ) -> Duration {

@@ -95,9 +95,16 @@ impl RecentPicks {
         Self::with_capacity(RECENT_PICKS_MAX)
     }
 
-    fn with_capacity(picks: usize) -> Self {
+    /// Keeps the last `picks`.
+    pub fn with_capacity(picks: usize) -> Self {
         let slots = (0..picks).map(|_| ArcSwapOption::empty()).collect();
         Self { ring: Some(Arc::new(Ring { slots, written: AtomicU64::new(0) })) }
+    }
+
+    /// Keeps as many, and has none yet.
+    #[must_use]
+    pub fn emptied(&self) -> Self {
+        self.ring.as_ref().map(|ring| Self::with_capacity(ring.slots.len())).unwrap_or_default()
     }
 
     /// The last picks, the newest first, `picks_max` at most.

@@ -1,6 +1,6 @@
 //! Refusals: the answers without a pick, and their HTTP statuses.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use convoy_formats::BodyRefusal;
 
@@ -52,6 +52,13 @@ pub enum RequestRefusal {
         "inference error: ServiceUnavailable - no model server has said yet which models it has"
     )]
     NoModels,
+    #[error(
+        "inference error: ServiceUnavailable - this pool has used its part of --{flag}; retry later"
+    )]
+    PartUsed { flag: &'static str },
+    /// The gateway called a Service that no pool has.
+    #[error("inference error: ServiceUnavailable - {0}")]
+    NoPool(Arc<str>),
     #[error(transparent)]
     Wait(#[from] WaitRefusal),
 }
@@ -81,6 +88,8 @@ impl RequestRefusal {
             | Self::FilteredOut
             | Self::BodiesTooLarge { .. }
             | Self::TooManyStreams { .. }
+            | Self::PartUsed { .. }
+            | Self::NoPool(_)
             | Self::NoModels => Failure::ServiceUnavailable,
             Self::Late { .. } => Failure::DeadlineExceeded,
             Self::Wait(refusal) => refusal.failure(),
@@ -114,6 +123,8 @@ impl RequestRefusal {
             | Self::BodiesTooLarge { .. }
             | Self::TooManyStreams { .. }
             | Self::Late { .. }
+            | Self::PartUsed { .. }
+            | Self::NoPool(_)
             | Self::NoModels => None,
         }
     }

@@ -19,7 +19,7 @@ use super::{
     recent_picks::{PickScores, RecentPicksScratch},
     record::{RequestRecord, cut},
     refusal::RequestRefusal,
-    service::Service,
+    service::PoolService,
 };
 use crate::{
     metrics::{Finished, GatewayFault, Recorder, SeriesCounter, SharedHistogram, countable},
@@ -36,7 +36,7 @@ const MISTAKE_LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// Reports one serving thread's requests.
 #[derive(Debug)]
 pub(super) struct Reporter {
-    service: Arc<Service>,
+    service: Arc<PoolService>,
     recent_picks: RecentPicksScratch,
     /// By profile.
     plugins: Vec<Vec<SharedHistogram>>,
@@ -51,7 +51,7 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(service: Arc<Service>) -> Self {
+    pub(super) fn new(service: Arc<PoolService>) -> Self {
         let timings = |(point, kind, name): (ExtensionPoint, &'static str, &str)| {
             service.picks.plugin(&point.to_string(), kind, name)
         };
@@ -139,8 +139,12 @@ impl Reporter {
     pub(super) fn on_refusal(&mut self, record: &RequestRecord) {
         let Some(refusal) = &record.refusal else { return };
         self.recorder(record).failed(refusal.failure(), 1);
-        // These two are what the operator or the client has asked for.
-        if !matches!(refusal, RequestRefusal::OverLimit(_) | RequestRefusal::NotCached) {
+        if let RequestRefusal::NoPool(what) = refusal {
+            let process = &self.service.process;
+            process.unrouted.inc();
+            process.last_unrouted.store(Some(Arc::new((clock::now(), Arc::clone(what)))));
+        } else if !matches!(refusal, RequestRefusal::OverLimit(_) | RequestRefusal::NotCached) {
+            // Those two are what the operator or the client has asked for.
             self.service.streams.fault(GatewayFault::Refused);
         }
         if let RequestRefusal::Wait(_) | RequestRefusal::OverLimit(_) = refusal {

@@ -20,7 +20,7 @@ use super::{
     record::RequestRecord,
     rename::Rename,
     reporting,
-    service::Service,
+    service::PoolService,
     sessions, subset,
     thread_context::ThreadContext,
 };
@@ -301,7 +301,12 @@ impl ResponseWatch {
         tokens.chain(self.session_tokens.iter().cloned()).chain(labels).collect()
     }
 
-    pub(super) fn on_end(&mut self, record: &mut RequestRecord, service: &Service, now: Instant) {
+    pub(super) fn on_end(
+        &mut self,
+        record: &mut RequestRecord,
+        service: &PoolService,
+        now: Instant,
+    ) {
         record.response.usage = self.answer.usage().unwrap_or_default();
         if let Some(outcome) = &mut self.outcome {
             outcome.on_end(record, service, now);
@@ -330,7 +335,7 @@ impl ResponseWatch {
     }
 
     /// Counts the request as sent where it went, because the gateway will not tell of its response.
-    pub(super) fn lose_sight(&mut self, service: &Service) {
+    pub(super) fn lose_sight(&mut self, service: &PoolService) {
         if let Some(outcome) = self.outcome.take() {
             outcome.lose_sight(service);
         }

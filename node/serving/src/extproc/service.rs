@@ -1,13 +1,18 @@
-//! What all serving threads share: settings, published state and counters.
+//! What serving threads share: the process's bounds, and each pool's settings, published state and counters.
 
-use std::time::Duration;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+use arc_swap::ArcSwapOption;
 use convoy_picking::config::Checked;
+use prometheus_client::{metrics::counter::Counter, registry::Registry};
 
-use super::{observation::ResponseObservation, recent_picks::RecentPicks};
+use super::{observation::ResponseObservation, recent_picks::RecentPicks, refusal::RequestRefusal};
 use crate::{
-    bounds::Bounds,
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    bounds::{Bounds, PoolShare},
+    metrics::{Bound, PickMetrics, RequestMetrics, StreamMetrics},
     prefix::Prefixes,
     published::{PublishedModels, PublishedPolicies, PublishedSpeeds, PublishedView},
     queue::RequestQueue,
@@ -15,9 +20,27 @@ use crate::{
     tenants::TenantAccounts,
 };
 
-/// Settings, published state and counters, of which there is one for the process.
+/// What the process has once, however many pools it serves.
 #[derive(Debug)]
-pub struct Service {
+pub struct ProcessService {
+    pub bounds: Bounds,
+    /// Counts connections, and the streams that no pool counts itself.
+    pub streams: StreamMetrics,
+    /// `None`: no request is traced.
+    pub traces: Option<Traces>,
+    /// Streams that were for no pool.
+    pub unrouted: Counter,
+    /// When the last of them came, and what it was told.
+    pub last_unrouted: ArcSwapOption<(Instant, Arc<str>)>,
+}
+
+/// One pool with one configuration. Clones share its state and counters.
+#[derive(Clone, Debug)]
+pub struct PoolService {
+    pub name: String,
+    pub process: Arc<ProcessService>,
+    /// What it holds of the process's bounds; `None` unless it is one of several pools.
+    pub share: Option<Arc<PoolShare>>,
     pub view: PublishedView,
     /// How fast the pool's engines are.
     pub speeds: PublishedSpeeds,
@@ -34,14 +57,11 @@ pub struct Service {
     pub tenants: Option<TenantAccounts>,
     /// The pool's models, for clients that ask; `None` if their requests go to model servers.
     pub models: Option<PublishedModels>,
-    pub bounds: Bounds,
     pub streams: StreamMetrics,
     pub picks: PickMetrics,
     /// The last picks, for the admin port.
     pub recent_picks: RecentPicks,
     pub requests: RequestMetrics,
-    /// `None`: no request is traced.
-    pub traces: Option<Traces>,
 }
 
 /// How exchanges are served.
@@ -60,14 +80,84 @@ pub struct Behaviour {
     pub report_served: bool,
 }
 
-impl Service {
+impl ProcessService {
+    pub fn new(bounds: Bounds, traces: Option<Traces>, registry: &mut Registry) -> Self {
+        let streams = StreamMetrics::register(registry);
+        bounds.register(registry);
+        Self {
+            bounds,
+            streams,
+            traces,
+            unrouted: Counter::default(),
+            last_unrouted: ArcSwapOption::empty(),
+        }
+    }
+}
+
+impl PoolService {
+    /// The only pool of a process, without index, queue, limits for tenants, list of models and recent picks.
+    pub fn new(
+        name: String,
+        process: Arc<ProcessService>,
+        view: PublishedView,
+        config: Checked,
+        behaviour: Behaviour,
+        registry: &mut Registry,
+    ) -> Self {
+        Self {
+            name,
+            streams: process.streams.clone(),
+            process,
+            share: None,
+            view,
+            speeds: PublishedSpeeds::default(),
+            config,
+            policies: PublishedPolicies::default(),
+            prefixes: None,
+            behaviour,
+            queue: None,
+            tenants: None,
+            models: None,
+            picks: PickMetrics::register(registry),
+            recent_picks: RecentPicks::default(),
+            requests: RequestMetrics::register(registry),
+        }
+    }
+
+    /// Counts a stream until [`Self::stream_closed`], unless it is beyond the bound.
+    pub(crate) fn admit_stream(&self) -> Result<(), RequestRefusal> {
+        let bounds = &self.process.bounds;
+        if bounds.admit_stream(self.share.as_deref()) {
+            return Ok(());
+        }
+        self.streams.refused_by(Bound::Streams);
+        Err(match self.share {
+            Some(_) => RequestRefusal::PartUsed { flag: "streams-max" },
+            None => RequestRefusal::TooManyStreams { streams_max: bounds.limits().streams_max },
+        })
+    }
+
+    pub(super) fn stream_closed(&self) {
+        self.process.bounds.stream_closed(self.share.as_deref());
+    }
+
     /// Accounts for a stream whose held bodies grew or shrank from `before` to `after` bytes; false if
     /// all streams together hold too much.
-    pub fn held(&self, before: usize, after: usize) -> bool {
+    pub(super) fn held(&self, before: usize, after: usize) -> bool {
         if before == after {
             return true;
         }
         self.streams.held(before, after);
-        self.bounds.held(before, after)
+        self.process.bounds.held(self.share.as_deref(), before, after)
+    }
+
+    /// Counts and words the refusal of a request for whose body there is no room.
+    pub(super) fn refuse_body(&self) -> RequestRefusal {
+        self.streams.refused_by(Bound::BodiesBytes);
+        let bytes_max = self.process.bounds.limits().bodies_bytes_max;
+        match self.share {
+            Some(_) => RequestRefusal::PartUsed { flag: "bodies-bytes-max" },
+            None => RequestRefusal::BodiesTooLarge { bytes_max },
+        }
     }
 }

@@ -8,14 +8,14 @@ use convoy_system::clock;
 
 use super::{
     calling_gateway::CallingGateway, conversation::EnvoyAnswer, observation::ResponseObservation,
-    outbox::Outbox, reporting::Reporter, service::Service,
+    outbox::Outbox, reporting::Reporter, service::PoolService,
 };
 use crate::{metrics::ImmediatePicks, prefix::PromptScratch};
 
 /// One serving thread's working memory.
 #[derive(Debug)]
 pub struct ThreadContext {
-    pub service: Arc<Service>,
+    pub service: Arc<PoolService>,
     pub outbox: Outbox,
     pub(super) answers: Vec<EnvoyAnswer>,
     pub(super) random: fastrand::Rng,
@@ -28,7 +28,7 @@ pub struct ThreadContext {
 }
 
 impl ThreadContext {
-    pub fn new(service: Arc<Service>, random: fastrand::Rng) -> Self {
+    pub fn new(service: Arc<PoolService>, random: fastrand::Rng) -> Self {
         Self {
             reporter: Reporter::new(Arc::clone(&service)),
             service,
@@ -44,7 +44,7 @@ impl ThreadContext {
 
     /// The gateway that opened a stream.
     pub fn caller(&self, head: &RequestHead) -> CallingGateway {
-        CallingGateway::of(head, self.service.traces.is_some())
+        CallingGateway::of(head, self.service.process.traces.is_some())
     }
 
     /// Decides whether to observe the response to the next request: `None` if not, else how many

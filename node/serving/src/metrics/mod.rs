@@ -20,6 +20,7 @@ pub use catalogue::SeriesCounter;
 pub(crate) use histogram::SharedHistogram;
 pub use labels::{DEFAULT_TENANT, LegacyLabels, RequestLabels, countable};
 pub use picks::PickMetrics;
+pub(crate) use picks::of_index;
 pub use queue::{ImmediatePicks, QueueMetrics, WaitEnd};
 pub use recorder::{Failure, Finished, Recorder};
 pub use requests::RequestMetrics;

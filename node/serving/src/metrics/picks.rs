@@ -1,11 +1,11 @@
 //! Metrics of picks: their duration, the endpoints picked, and how much of the prompt those held.
 
-use std::{borrow::Cow, time::Duration};
+use std::time::Duration;
 
 use convoy_picking::{endpoints::PoolEndpoint, scheduling::SplitStages};
 use prometheus_client::{
     encoding::EncodeLabelSet,
-    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    metrics::{counter::Counter, family::Family},
     registry::{Metric, Registry},
 };
 
@@ -35,7 +35,6 @@ pub struct PickMetrics {
     attempts: Decisions<AttemptLabels>,
     hit_ratio: SharedHistogram,
     hit_bytes: SharedHistogram,
-    index_size: Gauge,
     moved: Counter,
     rewrites: Decisions<RewriteLabels>,
     stages: Decisions<StageLabels>,
@@ -50,7 +49,6 @@ impl PickMetrics {
             attempts: Decisions::default(),
             hit_ratio: SharedHistogram::new(buckets::RATIO),
             hit_bytes: SharedHistogram::new(buckets::HIT_BYTES),
-            index_size: Gauge::default(),
             moved: Counter::default(),
             rewrites: Decisions::default(),
             stages: Decisions::default(),
@@ -79,14 +77,10 @@ impl PickMetrics {
 
     /// Registers the metrics of the prefix index, which the plugin `name` configures.
     pub fn register_prefixes(&self, registry: &mut Registry, kind: &'static str, name: &str) {
-        let labels = [("plugin_name", name.to_owned().into()), ("plugin_type", kind.into())]
-            .map(|(label, value)| (label.into(), value));
-        let help = "Pairs of a block and an endpoint in the prefix index.";
-        labelled(registry, &labels, "prefix_indexer_size", help, &self.index_size);
         let help = "Share of the prompt's blocks that the picked endpoint is believed to hold.";
-        labelled(registry, &labels, "prefix_indexer_hit_ratio", help, &self.hit_ratio);
+        of_index(registry, kind, name, "prefix_indexer_hit_ratio", help, &self.hit_ratio);
         let help = "Prompt bytes that the picked endpoint is believed to hold.";
-        labelled(registry, &labels, "prefix_indexer_hit_bytes", help, &self.hit_bytes);
+        of_index(registry, kind, name, "prefix_indexer_hit_bytes", help, &self.hit_bytes);
     }
 
     /// Counts a request that is sent on, `duration` after its first message.
@@ -111,10 +105,6 @@ impl PickMetrics {
     pub fn totals(&self) -> PickTotals {
         let prompts = self.hit_ratio.counts().iter().map(|(_, prompts)| prompts).sum();
         PickTotals { durations: self.duration.counts(), prompts, matched: self.hit_ratio.sum() }
-    }
-
-    pub fn index_holds(&self, memberships: u64) {
-        self.index_size.set(i64::try_from(memberships).unwrap_or(i64::MAX));
     }
 
     /// Counts a request that the gateway sent to another endpoint than the one picked.
@@ -179,14 +169,17 @@ fn decision_type(split: &SplitStages<'_>) -> &'static str {
 }
 
 /// Registers `metric` with `labels` under its current name, and without labels under the older one.
-fn labelled(
+pub(crate) fn of_index(
     registry: &mut Registry,
-    labels: &[(Cow<'static, str>, Cow<'static, str>)],
+    kind: &'static str,
+    plugin: &str,
     name: &str,
     help: &str,
     metric: &(impl Metric + Clone),
 ) {
-    let of_plugin = registry.sub_registry_with_labels(labels.iter().cloned());
+    let labels = [("plugin_name", plugin.to_owned().into()), ("plugin_type", kind.into())]
+        .map(|(label, value)| (label.into(), value));
+    let of_plugin = registry.sub_registry_with_labels(labels.into_iter());
     current(of_plugin, name, help, metric.clone());
     legacy(registry, &format!("inference_extension_{name}"), name, help, metric.clone());
 }

@@ -110,6 +110,16 @@ pub struct StreamMetrics {
 
 impl StreamMetrics {
     pub fn register(registry: &mut Registry) -> Self {
+        let metrics = Self::register_of_pool(registry);
+        let help = "Connections from gateways";
+        registry.register("convoy_connections", help, metrics.connections.clone());
+        let help = "TLS handshakes that failed";
+        registry.register("convoy_failed_handshakes", help, metrics.failed_handshakes.clone());
+        metrics
+    }
+
+    /// Without the metrics of connections, which belong to no pool.
+    pub fn register_of_pool(registry: &mut Registry) -> Self {
         let (ends, by_end) = counters("code", STREAM_ENDS);
         let (refused, by_bound) = counters("bound", BOUNDS);
         let (unread, by_reason) = counters("reason", UNREAD.map(|(_, reason)| reason));
@@ -140,10 +150,6 @@ impl StreamMetrics {
         registry.register("convoy_gateway_faults", help, faults);
         let help = "Bytes of request and response bodies held";
         registry.register("convoy_bodies_held_bytes", help, metrics.held_bytes.clone());
-        let help = "Connections from gateways";
-        registry.register("convoy_connections", help, metrics.connections.clone());
-        let help = "TLS handshakes that failed";
-        registry.register("convoy_failed_handshakes", help, metrics.failed_handshakes.clone());
         metrics
     }
 

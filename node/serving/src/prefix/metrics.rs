@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use convoy_picking::config::PrefixIndex;
 use convoy_prefix_index::{Outcome as IndexOutcome, Refusal, Statistics};
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -9,7 +10,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::metrics::PickMetrics;
+use crate::metrics::of_index;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct DropReason {
@@ -19,7 +20,7 @@ struct DropReason {
 /// Clones share the metrics.
 #[derive(Clone, Debug)]
 pub struct PrefixMetrics {
-    picks: PickMetrics,
+    memberships: Gauge,
     applied: Counter,
     refused: Family<DropReason, Counter>,
     evicted: Counter,
@@ -91,9 +92,9 @@ impl Dropped {
 }
 
 impl PrefixMetrics {
-    pub fn register(registry: &mut Registry, picks: PickMetrics) -> Self {
+    pub fn register(registry: &mut Registry) -> Self {
         let metrics = Self {
-            picks,
+            memberships: Gauge::default(),
             applied: Counter::default(),
             refused: Family::default(),
             evicted: Counter::default(),
@@ -154,6 +155,19 @@ impl PrefixMetrics {
         let help = "Time from a pick until the replicated index has it";
         registry.register("convoy_sighting_replicated_seconds", help, metrics.by_log.clone());
         metrics
+    }
+
+    /// Registers the size of the index under llm-d-router's name, with the plugin that sets its parameters.
+    pub fn register_size(&self, registry: &mut Registry, index: &PrefixIndex) {
+        let help = "Pairs of a block and an endpoint in the prefix index.";
+        of_index(
+            registry,
+            index.plugin_type,
+            &index.plugin_name,
+            "prefix_indexer_size",
+            help,
+            &self.memberships,
+        );
     }
 
     /// Counts a command that the log's index carried out or refused.
@@ -219,7 +233,7 @@ impl PrefixMetrics {
     /// Sets what the log's index holds. `before` are the statistics of the last call; the default for a new
     /// index.
     pub fn holds(&self, before: &Statistics, held: &Statistics) {
-        self.picks.index_holds(held.memberships);
+        self.memberships.set(i64::try_from(held.memberships).unwrap_or(i64::MAX));
         self.evicted.inc_by(held.evicted.saturating_sub(before.evicted));
         self.blocks.set(i64::try_from(held.blocks).unwrap_or(i64::MAX));
         self.bytes.set(i64::try_from(held.bytes).unwrap_or(i64::MAX));

@@ -59,6 +59,11 @@ impl PublishedModels {
         self.0.load().as_deref().cloned()
     }
 
+    /// Replaces the answer by that of `other`.
+    pub fn copy(&self, other: &Self) {
+        self.0.store(other.0.load_full());
+    }
+
     /// Replaces the answer by one of these lists; for its one writer.
     pub fn store<'m>(&self, lists: impl ExactSizeIterator<Item = &'m [ListedModel]>) {
         let answer = if lists.len() == 0 { None } else { answer(lists) };

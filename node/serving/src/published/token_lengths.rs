@@ -14,7 +14,7 @@ use convoy_picking::settings::TOKEN_BYTES;
 use convoy_proto::replica::ModelText;
 
 /// Models that have rates of their own. The others have those of all together: a pool's adapters share a vocabulary.
-const MODELS_MAX: usize = 32;
+const MODELS_MAX: usize = 128;
 
 /// Models with longer names have no rates of their own.
 const NAME_BYTES_MAX: usize = 256;

@@ -23,6 +23,12 @@ impl PublishedView {
         Self::default()
     }
 
+    /// An empty view for one of the pools that the endpoints of this one belong to. What is learned of models is common.
+    #[must_use]
+    pub fn of_a_part(&self) -> Self {
+        Self { token_lengths: self.token_lengths.clone(), ..Self::new() }
+    }
+
     /// What the pool's models make of text.
     pub fn token_lengths(&self) -> &TokenLengths {
         &self.token_lengths

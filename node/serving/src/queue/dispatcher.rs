@@ -1,9 +1,4 @@
-//! The dispatcher: lets waiting requests go as the pool gets room, and evicts running ones to make room.
-//!
-//! Owns: nothing; requests wait in the [`RequestQueue`], which it shares with the connections.
-//! Receives: a notice when a request arrives, or others say what waits with them.
-//! Publishes: verdicts, to the connections of the requests.
-//! Restarts: without a loss.
+//! Lets waiting requests go as the pool gets room, and makes running ones give room.
 
 use std::time::Duration;
 

@@ -18,11 +18,7 @@ use convoy_picking::{
     },
     scheduling::{Candidate, Candidates, Named, PickContext},
 };
-use convoy_proto::{
-    admin::QueuedBehind,
-    hot::HeaderList,
-    replica::{Gossip, QueuedTenant},
-};
+use convoy_proto::{admin::QueuedBehind, hot::HeaderList, replica::QueuedTenant};
 use convoy_system::clock;
 use tokio::sync::Notify;
 
@@ -569,16 +565,4 @@ pub struct QueueTallies {
     pub evictable: u32,
     /// Whether the replica stops.
     pub leaving: bool,
-}
-
-impl QueueTallies {
-    pub fn read(frame: &Gossip) -> Self {
-        let &Gossip { letting_go, evictable, leaving, .. } = frame;
-        Self { letting_go, evictable, leaving }
-    }
-
-    pub fn write(self, frame: &mut Gossip) {
-        let Self { letting_go, evictable, leaving } = self;
-        (frame.letting_go, frame.evictable, frame.leaving) = (letting_go, evictable, leaving);
-    }
 }

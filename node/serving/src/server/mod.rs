@@ -19,11 +19,14 @@ use tokio::{
 };
 
 use crate::{
-    accept::Acceptor, extproc::Service, metrics::Bound, readiness::Readiness, watchdog::Heartbeat,
+    accept::Acceptor, extproc::ProcessService, metrics::Bound, pools::PublishedPools,
+    readiness::Readiness, watchdog::Heartbeat,
 };
 
 mod serving_thread;
 mod thread;
+
+mod contexts;
 
 use convoy_http2::Limits;
 use serving_thread::{ServingThread, SharedServer};
@@ -74,13 +77,15 @@ impl ExtProcServer {
     pub fn start(
         listener: TcpListener,
         settings: Settings,
-        service: Arc<Service>,
+        pools: PublishedPools,
         readiness: Readiness,
     ) -> io::Result<Self> {
         let (phase, phases) = watch::channel(ServerPhase::Serving);
+        let service = Arc::clone(&pools.load().common.service.process);
         let opened = Arc::<AtomicU64>::default();
         let shared = SharedServer {
             service: Arc::clone(&service),
+            pools,
             tls: settings.tls,
             limits: settings.limits,
             readiness,
@@ -146,7 +151,7 @@ impl Drop for ExtProcServer {
 fn accept(
     listener: TcpListener,
     threads: Arc<Vec<ThreadHandle>>,
-    service: Arc<Service>,
+    service: Arc<ProcessService>,
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut acceptor = Acceptor::new("ext_proc", Arc::new(listener));

@@ -10,17 +10,16 @@ use convoy_http2::Limits;
 use rustls_server::ServerConfig;
 use tokio::sync::watch;
 
-use super::ServerPhase;
+use super::{ServerPhase, contexts::PoolContexts};
 use crate::{
-    extproc::{Service, ThreadContext},
-    readiness::Readiness,
-    watchdog::Heartbeat,
+    extproc::ProcessService, pools::PublishedPools, readiness::Readiness, watchdog::Heartbeat,
 };
 
 /// What all serving threads share.
 #[derive(Clone)]
 pub(super) struct SharedServer {
-    pub(super) service: Arc<Service>,
+    pub(super) service: Arc<ProcessService>,
+    pub(super) pools: PublishedPools,
     pub(super) tls: Option<Arc<ServerConfig>>,
     pub(super) limits: Limits,
     pub(super) readiness: Readiness,
@@ -33,14 +32,14 @@ pub(super) struct SharedServer {
 
 /// A serving thread, as its connections see it.
 pub(super) struct ServingThread {
-    pub(super) context: RefCell<ThreadContext>,
+    pub(super) contexts: RefCell<PoolContexts>,
     pub(super) heartbeat: Heartbeat,
     pub(super) shared: SharedServer,
 }
 
 impl ServingThread {
     pub(super) fn new(shared: SharedServer, heartbeat: Heartbeat) -> Self {
-        let context = ThreadContext::new(Arc::clone(&shared.service), fastrand::Rng::new());
-        Self { context: RefCell::new(context), heartbeat, shared }
+        let contexts = PoolContexts::new(shared.pools.clone());
+        Self { contexts: RefCell::new(contexts), heartbeat, shared }
     }
 }

@@ -15,9 +15,9 @@ use convoy_system::{chain, clock};
 use prost::Message as _;
 use tokio::sync::mpsc;
 
-use super::{ServingThread, refusals};
+use super::{ServingThread, contexts::SharedContext, refusals};
 use crate::{
-    extproc::{CallingGateway, Exchange, Flow, StreamError, ThreadContext},
+    extproc::{CallingGateway, Exchange, Flow, RequestRefusal, StreamError, ThreadContext},
     metrics::{Bound, GatewayFault, StreamEnd},
     queue::{QueueVerdict, ReplyAddress},
 };
@@ -58,6 +58,8 @@ pub(super) struct ServedStreams {
 struct ServedStream {
     id: StreamId,
     serves: Serves,
+    /// That of its pool.
+    context: SharedContext,
     opened_at: Instant,
     last_message_at: Instant,
     caller: CallingGateway,
@@ -74,8 +76,8 @@ struct TurnContext<'t> {
 
 /// What a stream is for.
 enum Serves {
-    /// An exchange without a message yet.
-    NoMessage,
+    /// An exchange without a message yet, and its refusal if it is for no pool.
+    NoMessage(Option<Box<RequestRefusal>>),
     Exchange(Box<Exchange>),
     Health,
 }
@@ -138,22 +140,30 @@ impl ServedStreams {
         now: Instant,
         until: Instant,
     ) -> bool {
-        let thread = Rc::clone(&self.thread);
-        let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
         let mut events = 0;
-        while let Some(event) = turn.http2.poll_event() {
+        while let Some(event) = http2.poll_event() {
             events += 1;
             match event {
-                Event::Opened { stream, head } => self.open(stream, &head, turn),
+                Event::Opened { stream, head } => self.open(stream, &head, http2, now),
                 Event::Message { stream, message } => {
                     events += message.len() / MESSAGE_BYTES_PER_EVENT;
-                    self.on_message(stream, message, turn);
+                    self.serve(stream, http2, now, |streams, turn| {
+                        streams.on_message(stream, message, turn);
+                    });
                 }
-                Event::HalfClosed { stream } => self.on_half_close(stream, turn),
-                Event::Ended { stream, cause } => self.on_end(stream, &cause, turn),
+                Event::HalfClosed { stream } => {
+                    self.serve(stream, http2, now, |streams, turn| {
+                        streams.on_half_close(stream, turn);
+                    });
+                }
+                Event::Ended { stream, cause } => {
+                    self.serve(stream, http2, now, |streams, turn| {
+                        streams.on_end(stream, &cause, turn);
+                    });
+                }
                 Event::Refused { fault } => {
                     if let Some(bound) = refusals::of_stream(&fault) {
-                        turn.context.service.streams.refused_by(bound);
+                        self.refused_by(bound);
                     }
                 }
                 Event::GoAway { code } => {
@@ -172,52 +182,71 @@ impl ServedStreams {
 
     /// Refuses requests that are past their deadline and, when leaving, ends quiet streams.
     pub(super) fn on_time(&mut self, http2: &mut Connection, now: Instant) {
-        let thread = Rc::clone(&self.thread);
-        let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
         while let Some(&(at, stream)) = self.deadlines.front()
             && at <= now
         {
             self.deadlines.pop_front();
-            let Some(exchange) = self.exchange(stream, turn) else { continue };
-            if exchange.awaits_pick() {
-                let flow = exchange.refuse_late(turn.context);
-                self.send(stream, flow, turn);
-            }
+            self.serve(stream, http2, now, |streams, turn| {
+                if let Some(exchange) = streams.exchange(stream, turn).filter(|it| it.awaits_pick())
+                {
+                    let flow = exchange.refuse_late(turn.context);
+                    streams.send(stream, flow, turn);
+                }
+            });
         }
         if self.leave_check_at.is_some_and(|at| at <= now) {
             self.leave_quiet(now);
         }
     }
 
-    fn open(&mut self, id: StreamId, head: &RequestHead, turn: &mut TurnContext<'_>) {
-        let now = turn.now;
-        let serves = match head.path() {
+    /// Runs `work` with the context of a stream, unless that has ended.
+    fn serve(
+        &mut self,
+        id: StreamId,
+        http2: &mut Connection,
+        now: Instant,
+        work: impl FnOnce(&mut Self, &mut TurnContext<'_>),
+    ) {
+        if let Some(context) = self.get(id).map(|stream| Rc::clone(&stream.context)) {
+            work(self, &mut TurnContext { http2, context: &mut context.borrow_mut(), now });
+        }
+    }
+
+    fn open(&mut self, id: StreamId, head: &RequestHead, http2: &mut Connection, now: Instant) {
+        let mut contexts = self.thread.contexts.borrow_mut();
+        let (serves, context) = match head.path() {
             PROCESS_PATH if SILENT_STREAMS_MAX <= self.silent => {
-                turn.context.service.streams.refused_by(Bound::ConnectionStreams);
+                self.refused_by(Bound::ConnectionStreams);
                 let text = "too many streams are open without a message";
-                return turn.http2.finish(id, Status::ResourceExhausted, text);
+                return http2.finish(id, Status::ResourceExhausted, text);
             }
-            PROCESS_PATH => {
-                let deadline = turn.context.service.behaviour.request_deadline;
-                self.deadlines.push_back((now + deadline, id));
-                turn.context.service.streams.opened();
-                self.silent += 1;
-                Serves::NoMessage
+            PROCESS_PATH => match contexts.called(head.authority()) {
+                Ok(context) => (Serves::NoMessage(None), context),
+                Err(refusal) => (Serves::NoMessage(Some(Box::new(refusal))), contexts.common()),
+            },
+            HEALTH_CHECK_PATH if self.thread.shared.serves_health => {
+                (Serves::Health, contexts.common())
             }
-            HEALTH_CHECK_PATH if self.thread.shared.serves_health => Serves::Health,
             path => {
                 let text = format!("{} is not served here", String::from_utf8_lossy(path));
-                return turn.http2.finish(id, Status::Unimplemented, &text);
+                return http2.finish(id, Status::Unimplemented, &text);
             }
         };
+        if let Serves::NoMessage(_) = serves {
+            let service = &context.borrow().service;
+            self.deadlines.push_back((now + service.behaviour.request_deadline, id));
+            service.streams.opened();
+            self.silent += 1;
+        }
         if self.open.len() <= id.slot() {
             self.open.resize_with(id.slot() + 1, || None);
         }
         if let Some(slot) = self.open.get_mut(id.slot()) {
-            let caller = turn.context.caller(head);
+            let caller = context.borrow().caller(head);
             *slot = Some(ServedStream {
                 id,
                 serves,
+                context,
                 opened_at: now,
                 last_message_at: now,
                 caller,
@@ -263,7 +292,7 @@ impl ServedStreams {
     fn on_half_close(&mut self, id: StreamId, turn: &mut TurnContext<'_>) {
         let Some(stream) = self.get(id) else { return };
         let unanswered = match &mut stream.serves {
-            Serves::NoMessage => false,
+            Serves::NoMessage(_) => false,
             Serves::Exchange(exchange) => {
                 if exchange.on_half_close(turn.context) {
                     return;
@@ -325,15 +354,17 @@ impl ServedStreams {
     fn exchange(&mut self, id: StreamId, turn: &TurnContext<'_>) -> Option<&mut Exchange> {
         let slot = self.open.get_mut(id.slot())?.as_mut();
         let stream = slot.filter(|stream| stream.id == id)?;
-        if matches!(stream.serves, Serves::NoMessage) {
+        if let Serves::NoMessage(refusal) = &mut stream.serves {
             self.silent -= 1;
             self.thread.shared.opened.fetch_add(1, Ordering::Relaxed);
-            let exchange = Exchange::open(stream.caller, turn.context, turn.now);
+            let admit = || turn.context.service.admit_stream().err();
+            let refusal = refusal.take().map(|refusal| *refusal).or_else(admit);
+            let exchange = Exchange::new(stream.caller, refusal, turn.now);
             stream.serves = Serves::Exchange(Box::new(exchange));
         }
         match &mut stream.serves {
             Serves::Exchange(exchange) => Some(exchange),
-            Serves::NoMessage | Serves::Health => None,
+            Serves::NoMessage(_) | Serves::Health => None,
         }
     }
 
@@ -344,7 +375,7 @@ impl ServedStreams {
     fn close(&mut self, id: StreamId, end: StreamEnd, turn: &TurnContext<'_>) {
         let Some(slot) = self.open.get_mut(id.slot()) else { return };
         if let Some(stream) = slot.take_if(|stream| stream.id == id) {
-            self.silent -= usize::from(matches!(stream.serves, Serves::NoMessage));
+            self.silent -= usize::from(matches!(stream.serves, Serves::NoMessage(_)));
             stream.close(end, turn.context, turn.now);
         }
         // Streams that have ended need no deadline.
@@ -374,12 +405,11 @@ impl ServedStreams {
             && let Poll::Ready(Some((stream, verdict))) = verdicts.poll_recv(cx)
         {
             let now = clock::now();
-            let thread = Rc::clone(&self.thread);
-            let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
-            if let Some(exchange) = self.exchange(stream, turn) {
+            self.serve(stream, http2, now, |streams, turn| {
+                let Some(exchange) = streams.exchange(stream, turn) else { return };
                 let flow = exchange.on_verdict(verdict, turn.context, now);
-                self.go_on(stream, flow, turn);
-            }
+                streams.go_on(stream, flow, turn);
+            });
             if *until.get_or_insert(now + turn_max) <= clock::now() {
                 return false;
             }
@@ -388,13 +418,15 @@ impl ServedStreams {
     }
 
     /// Refuses the requests that wait, because the replica stops.
-    fn refuse_waiting(&mut self, turn: &mut TurnContext<'_>) {
+    fn refuse_waiting(&mut self, http2: &mut Connection, now: Instant) {
         let waits = self.open.iter().flatten().filter(|stream| stream.is(Exchange::waits));
         let waiting: Vec<StreamId> = waits.map(|stream| stream.id).collect();
         for id in waiting {
-            let Some(exchange) = self.exchange(id, turn) else { continue };
-            let flow = exchange.refuse_waiting(turn.context);
-            self.send(id, flow, turn);
+            self.serve(id, http2, now, |streams, turn| {
+                let Some(exchange) = streams.exchange(id, turn) else { return };
+                let flow = exchange.refuse_waiting(turn.context);
+                streams.send(id, flow, turn);
+            });
         }
     }
 
@@ -430,10 +462,8 @@ impl ServedStreams {
     /// A gateway sends the next piece of a response without waiting, so it may have been received, or lie in the socket,
     /// when the last one is answered. Streams therefore end only when there is nothing left to read.
     pub(super) fn begin_leaving(&mut self, http2: &mut Connection, now: Instant) {
-        let thread = Rc::clone(&self.thread);
-        let turn = &mut TurnContext { http2, context: &mut thread.context.borrow_mut(), now };
         self.leave_check_at = Some(now + LEAVE_CHECK_INTERVAL);
-        self.refuse_waiting(turn);
+        self.refuse_waiting(http2, now);
         self.leave(|stream| !stream.is(Exchange::is_responding));
     }
 
@@ -464,21 +494,20 @@ impl ServedStreams {
         if self.leaving.is_empty() {
             return false;
         }
-        let thread = Rc::clone(&self.thread);
-        let context = &mut thread.context.borrow_mut();
-        let turn = &mut TurnContext { http2, context, now: clock::now() };
-        let mut ended = false;
+        let (now, mut ended) = (clock::now(), false);
         for id in std::mem::take(&mut self.leaving) {
             if self.get(id).is_none_or(|stream| !stream.leaves) {
                 continue;
             }
-            if turn.http2.is_receiving(id) {
+            if http2.is_receiving(id) {
                 self.leaving.push(id);
             } else {
-                if let Some(exchange) = self.exchange(id, turn) {
-                    exchange.lose_sight(turn.context);
-                }
-                self.finish(id, Status::Ok, "", turn);
+                self.serve(id, http2, now, |streams, turn| {
+                    if let Some(exchange) = streams.exchange(id, turn) {
+                        exchange.lose_sight(turn.context);
+                    }
+                    streams.finish(id, Status::Ok, "", turn);
+                });
                 ended = true;
             }
         }
@@ -506,7 +535,7 @@ impl ServedStream {
     fn close(self, end: StreamEnd, context: &ThreadContext, now: Instant) {
         match self.serves {
             Serves::Health => return,
-            Serves::NoMessage => {}
+            Serves::NoMessage(_) => {}
             Serves::Exchange(exchange) => exchange.close(context),
         }
         context.service.streams.ended(end, now.saturating_duration_since(self.opened_at));
@@ -515,11 +544,10 @@ impl ServedStream {
 
 impl Drop for ServedStreams {
     fn drop(&mut self) {
-        let thread = Rc::clone(&self.thread);
-        // The context is only borrowed while events are answered, which a drop does not interrupt
-        // unless a panic does.
-        let Ok(context) = thread.context.try_borrow() else { return };
         for stream in std::mem::take(&mut self.open).into_iter().flatten() {
+            let context = Rc::clone(&stream.context);
+            // A context is only borrowed while events are answered, which a drop does not interrupt unless a panic does.
+            let Ok(context) = context.try_borrow() else { continue };
             stream.close(StreamEnd::Cancelled, &context, clock::now());
         }
     }

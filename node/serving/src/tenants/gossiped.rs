@@ -73,20 +73,17 @@ impl GossipedTenants {
         }
     }
 
-    /// The rows of the next frame to a replica. If that `begins` the whole state, they are those of all accounts.
-    pub fn tell(
-        &self,
-        UntoldCharges(untold): &mut UntoldCharges,
-        begins: bool,
-        now: Instant,
-    ) -> Vec<TenantUse> {
+    /// Makes a replica be told the whole state: the rows of all accounts.
+    pub fn begin(&self, UntoldCharges(untold): &mut UntoldCharges, now: Instant) {
+        let whole = |account: Arc<TenantAccount>| {
+            (Arc::clone(&account.tenant), UntoldCharge { account, charged: None })
+        };
+        *untold = self.accounts.used(self.accounts.since_began(now)).map(whole).collect();
+    }
+
+    /// The rows of the next frame to a replica.
+    pub fn tell(&self, UntoldCharges(untold): &mut UntoldCharges, now: Instant) -> Vec<TenantUse> {
         let now = self.accounts.since_began(now);
-        if begins {
-            let whole = |account: Arc<TenantAccount>| {
-                (Arc::clone(&account.tenant), UntoldCharge { account, charged: None })
-            };
-            *untold = self.accounts.used(now).map(whole).collect();
-        }
         let next = std::iter::from_fn(|| untold.pop_first()).take(ROWS_MAX);
         next.map(|(tenant, UntoldCharge { account, charged })| TenantUse {
             tenant: tenant.to_string(),

@@ -80,7 +80,10 @@ impl Link {
     fn round(&mut self, now: Instant) {
         let begins = std::mem::take(&mut self.begins);
         self.from.collect([&mut self.untold].into_iter());
-        self.to.hear(1, begins, self.from.tell(&mut self.untold, begins, now), now);
+        if begins {
+            self.from.begin(&mut self.untold, now);
+        }
+        self.to.hear(1, begins, self.from.tell(&mut self.untold, now), now);
     }
 }
 

@@ -13,6 +13,7 @@ use convoy_tests::{
     processes::eventually,
 };
 use http::{Request, StatusCode};
+use tokio::io::AsyncWriteExt as _;
 
 use super::{
     messages::{END, MORE, request_body, request_headers},
@@ -41,7 +42,7 @@ async fn ask(picker: &Picker, request_id: &str) {
     picker.gateway().await.ask([headers, request_body(body, END)]).answer().await;
 }
 
-fn eppctl(picker: &Picker, arguments: &[&str]) -> (Output, String) {
+pub(super) fn eppctl(picker: &Picker, arguments: &[&str]) -> (Output, String) {
     let address = picker.ports().admin.expect("an admin port").to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_eppctl"));
     let output = command.args(arguments).args(["--address", &address]).output().unwrap();
@@ -207,8 +208,9 @@ async fn mistakes_of_gateways_are_counted_on_a_page_with_an_address_of_its_own()
     assert_eq!(picker.ports().metrics.ip().to_string(), "127.0.0.2");
     let headers = request_headers(&[("x-llm-d-inference-objective", "mistyped")], END);
     picker.gateway().await.ask([headers]).answer().await;
-    let mut plain = HttpConnection::open(picker.ports().extproc, Protocol::Http1).await.unwrap();
-    plain.send(Request::new(ScriptedBody::empty())).await.unwrap_err();
+    // A client of HTTP/1.1 may give up at the picker's first frame, before it has written anything.
+    let mut plain = tokio::net::TcpStream::connect(picker.ports().extproc).await.unwrap();
+    plain.write_all(b"GET / HTTP/1.1\r\nhost: picker\r\n\r\n").await.unwrap();
     let counted = async || {
         let page = picker.metrics_page().await;
         let has = |reason| page.contains(&format!("faults_total{{reason=\"{reason}\"}} 1"));

@@ -32,8 +32,14 @@ pub(super) struct Stream {
 
 impl Gateway {
     pub(super) async fn to(address: SocketAddr) -> Self {
+        Self::calling(address, &address.to_string()).await
+    }
+
+    /// The same, with this `:authority` in its calls.
+    pub(super) async fn calling(address: SocketAddr, authority: &str) -> Self {
         let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
-        let channel = endpoint.unwrap().connect().await.unwrap();
+        let origin = format!("http://{authority}").parse().unwrap();
+        let channel = endpoint.unwrap().origin(origin).connect().await.unwrap();
         Self { client: ExternalProcessorClient::new(channel), is_envoy: true }
     }
 

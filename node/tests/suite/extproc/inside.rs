@@ -20,10 +20,12 @@ use convoy_proto::ext_proc::{ProcessingRequest, ProcessingResponse};
 use convoy_replication::{cluster::ReplicatedLog, sightings};
 use convoy_serving::{
     bounds::{self, Bounds},
-    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
+    extproc::{
+        Behaviour, Exchange, PoolService, ProcessService, RecentPicks, ResponseObservation,
+        ThreadContext,
+    },
     prefix,
-    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
+    published::PublishedView,
 };
 use convoy_system::clock;
 use prometheus_client::registry::Registry;
@@ -49,7 +51,6 @@ pub(super) fn thread_context() -> ThreadContext {
         sightings_waiting_max: 100,
         sightings_bytes_max: 1 << 20,
     };
-    let picks = PickMetrics::register(&mut registry);
     let applier = sightings::SightingRoads::new(
         params,
         settings,
@@ -57,38 +58,28 @@ pub(super) fn thread_context() -> ThreadContext {
         view.clone(),
         ReplicatedLog::default(),
         &mut registry,
-        picks.clone(),
     );
     view.store(View { members: vec![member(ENDPOINT)] }, true);
-    let service = Service {
-        speeds: PublishedSpeeds::default(),
-        view,
-        config: checked,
+    let bounds = Bounds::new(bounds::ConnectionLimits {
+        body_bytes_max: 64 << 20,
+        bodies_bytes_max: 64 << 20,
+        streams_max: 100,
+        connections_max: 1,
+        transit_bytes_max: 64 << 20,
+    });
+    let process = Arc::new(ProcessService::new(bounds, None, &mut registry));
+    let behaviour = Behaviour {
+        load_age_max: Duration::from_secs(2),
+        observation: ResponseObservation::Full,
+        request_deadline: Duration::from_mins(1),
+        apply_subset: true,
+        emit_scores: false,
+        report_served: false,
+    };
+    let service = PoolService {
         prefixes: Some(applier.prefixes()),
-        behaviour: Behaviour {
-            load_age_max: Duration::from_secs(2),
-            observation: ResponseObservation::Full,
-            request_deadline: Duration::from_mins(1),
-            apply_subset: true,
-            emit_scores: false,
-            report_served: false,
-        },
-        bounds: Bounds::new(bounds::ConnectionLimits {
-            body_bytes_max: 64 << 20,
-            bodies_bytes_max: 64 << 20,
-            streams_max: 100,
-            connections_max: 1,
-            transit_bytes_max: 64 << 20,
-        }),
-        streams: StreamMetrics::register(&mut registry),
-        picks,
-        policies: PublishedPolicies::default(),
-        queue: None,
-        tenants: None,
-        models: None,
         recent_picks: RecentPicks::kept(),
-        traces: None,
-        requests: RequestMetrics::register(&mut registry),
+        ..PoolService::new(String::new(), process, view, checked, behaviour, &mut registry)
     };
     ThreadContext::new(Arc::new(service), fastrand::Rng::with_seed(1))
 }

@@ -24,6 +24,8 @@ pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const ENDPOINT: &str = "192.168.1.2:8000";
 
 /// The list of endpoints, which pickers watch.
+const CONFIGURATION_FILE: &str = "endpoint-picker-config.yaml";
+
 const ENDPOINTS_FILE: &str = "endpoints.yaml";
 
 /// How a picker is set up.
@@ -46,6 +48,8 @@ pub(super) struct Setup<'a> {
     pub(super) objectives: &'a str,
     /// Whether the endpoints are ready.
     pub(super) ready: bool,
+    /// The whole endpoints file, instead of what the above would make of it.
+    pub(super) listed: Option<&'a Value>,
     pub(super) flags: &'a [&'a str],
 }
 
@@ -62,6 +66,7 @@ impl Default for Setup<'_> {
             rewrites: "[]",
             objectives: "[]",
             ready: true,
+            listed: None,
             flags: &[],
         }
     }
@@ -130,9 +135,24 @@ impl Picker {
         let setup = Setup { endpoints: &[endpoint], metrics_host: endpoint, ..Setup::default() };
         let mut list = list(setup);
         list["endpoints"][0]["incarnation"] = incarnation.into();
-        let path = self.files.path().join(ENDPOINTS_FILE);
+        self.relist(&list);
+    }
+
+    /// Replaces the endpoints file.
+    pub(super) fn relist(&self, list: &Value) {
+        self.replace(ENDPOINTS_FILE, &list.to_string());
+    }
+
+    /// Replaces the configuration file by that of `setup`.
+    pub(super) fn reconfigure(&self, setup: Setup<'_>) {
+        let endpoints = self.files.path().join(ENDPOINTS_FILE);
+        self.replace(CONFIGURATION_FILE, &configured(setup, &endpoints).to_string());
+    }
+
+    fn replace(&self, file: &str, text: &str) {
+        let path = self.files.path().join(file);
         let part = path.with_extension("part");
-        fs::write(&part, list.to_string()).unwrap();
+        fs::write(&part, text).unwrap();
         fs::rename(part, path).unwrap();
     }
 
@@ -160,8 +180,9 @@ impl Picker {
 /// The command that starts a picker; its files are in `directory`.
 pub(super) fn command(setup: Setup<'_>, directory: &Path) -> Command {
     let endpoints = directory.join(ENDPOINTS_FILE);
-    fs::write(&endpoints, list(setup).to_string()).unwrap();
-    let configuration = directory.join("endpoint-picker-config.yaml");
+    fs::write(&endpoints, setup.listed.cloned().unwrap_or_else(|| list(setup)).to_string())
+        .unwrap();
+    let configuration = directory.join(CONFIGURATION_FILE);
     fs::write(&configuration, configured(setup, &endpoints).to_string()).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_epp"));
     command

@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 
 use super::{none, tree};
 
-/// Names that several modules define, and that are used with their module: `book::Msg`.
-const ROLES: [&str; 4] = ["Arguments", "Msg", "Settings", "State"];
-
 #[test]
 fn a_type_name_is_unique_in_the_workspace() {
     let mut defined: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -22,8 +19,7 @@ fn a_type_name_is_unique_in_the_workspace() {
             defined.entry(name.to_owned()).or_default().push(file.path.clone());
         }
     }
-    let repeated =
-        defined.iter().filter(|(name, places)| 1 < places.len() && !ROLES.contains(&name.as_str()));
+    let repeated = defined.iter().filter(|(_, places)| 1 < places.len());
     none(
         &repeated
             .map(|(name, places)| format!("{name}: {}", places.join(", ")))

@@ -40,6 +40,20 @@ pub(in crate::admin) static BOUND_REACHED: ProblemKind = ProblemKind {
     next: "raise the flag that the status names, or add replicas",
 };
 
+pub(in crate::admin) static POOL_UNREACHABLE: ProblemKind = ProblemKind {
+    name: "pool-unreachable",
+    seen: "a gateway calls a Service that no pool has, or two pools have the same",
+    effect: "those requests are refused, or go to the first of the two pools",
+    next: "give each pool a Service of its own, and the labels of --pool-selector: kubectl get inferencepools --show-labels",
+};
+
+pub(in crate::admin) static CONFIGURATION_REFUSED: ProblemKind = ProblemKind {
+    name: "configuration-refused",
+    seen: "an edited configuration, or that of a pool, cannot be used",
+    effect: "the last good one stays in force; a pool that had none has the common one",
+    next: "correct it; eppctl check FILE names every mistake",
+};
+
 pub(in crate::admin) static LIST_REFUSED: ProblemKind = ProblemKind {
     name: "list-refused",
     seen: "the list of endpoints is invalid",
@@ -301,8 +315,9 @@ pub(in crate::admin) static CONFIGURATIONS_DIFFER: ProblemKind = ProblemKind {
 };
 
 /// Every kind, the most urgent first, and causes before what follows from them.
-pub(in crate::admin) static ALL: [&ProblemKind; 41] = [
+pub(in crate::admin) static ALL: [&ProblemKind; 43] = [
     &NOT_READY,
+    &POOL_UNREACHABLE,
     &POOL_EMPTY,
     &NONE_READY,
     &GATEWAY_TLS,
@@ -320,6 +335,7 @@ pub(in crate::admin) static ALL: [&ProblemKind; 41] = [
     &ENDPOINT_RESTARTED,
     &ERRORS_RISEN,
     &TRAFFIC_STOPPED,
+    &CONFIGURATION_REFUSED,
     &LIST_REFUSED,
     &API_SILENT,
     &RIGHT_MISSING,

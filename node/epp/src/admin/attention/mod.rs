@@ -30,6 +30,12 @@ pub(super) struct Problem {
 /// What is needed to find problems, besides the status.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
+    /// The status is that of several pools, each of which has the problems of its own endpoints.
+    pub(super) is_of_all_pools: bool,
+    /// Why the configuration that the pool should have is not in force.
+    pub(super) configuration_refused: Option<String>,
+    /// Why gateways do not reach the pool.
+    pub(super) unreachable: Option<String>,
     /// Replicas beside this one that are no peers of it.
     pub(super) siblings: usize,
     /// Addresses in `--cluster-peers` that lead to no other replica, and why.
@@ -62,28 +68,51 @@ pub(super) struct Facts {
 
 /// Lists the problems, the most urgent first.
 pub(super) fn problems(status: &StatusReport, facts: &Facts) -> Vec<Problem> {
-    let mut found = facts.of_traffic.clone();
+    let mut found = problems_of_pool(&status.endpoints, status.queue.is_some(), facts);
     if !status.ready {
         found.push(
             kinds::NOT_READY.problem("this replica is not ready: it is starting or stopping"),
         );
     }
     found.extend(status.bounds.iter().filter_map(reached));
-    find_in_pool(status, facts, &mut found);
+    find_in_sources(status, facts, &mut found);
     find_in_cluster(status, facts, &mut found);
+    let failed = status.actors.iter().filter(|actor| 0 < actor.restarts);
+    found.extend(failed.map(|ActorStatus { name, restarts }| {
+        let what = format!("{name} failed and was restarted ({restarts}x); the log says why");
+        kinds::ACTOR_RESTARTED.problem(what)
+    }));
+    found.sort_by_key(Problem::urgency);
+    found
+}
+
+/// The part of them that concerns one pool, which has the `listed` endpoints.
+pub(super) fn problems_of_pool(
+    listed: &[EndpointStatus],
+    requests_wait: bool,
+    facts: &Facts,
+) -> Vec<Problem> {
+    let mut found = facts.of_traffic.clone();
+    if !facts.is_of_all_pools {
+        endpoints(listed, requests_wait, facts, &mut found);
+        found.extend(facts.objectives.iter().map(|(model, objective)| {
+            kinds::OBJECTIVE_UNKNOWN.problem(format!(
+                "modelObjectives gives {model} the objective {objective}, which does not exist"
+            ))
+        }));
+    }
+    found.extend(facts.unreachable.iter().map(|what| kinds::POOL_UNREACHABLE.problem(what)));
+    found.extend(facts.configuration_refused.iter().map(|why| {
+        kinds::CONFIGURATION_REFUSED.problem(format!("the configuration is refused: {why}"))
+    }));
+    found.extend(configurations(&facts.configurations));
     if 0 < facts.merged {
         let merged = facts.merged;
         found.push(kinds::SERIES_MERGED.problem(format!(
             "the metrics page shows {merged} combinations of model and tenant together with others"
         )));
     }
-    let failed = status.actors.iter().filter(|actor| 0 < actor.restarts);
-    found.extend(failed.map(|ActorStatus { name, restarts }| {
-        let what = format!("{name} failed and was restarted ({restarts}x); the log says why");
-        kinds::ACTOR_RESTARTED.problem(what)
-    }));
-    let urgency = |problem: &Problem| kinds::ALL.iter().position(|kind| *kind == problem.kind);
-    found.sort_by_key(urgency);
+    found.sort_by_key(Problem::urgency);
     found
 }
 
@@ -137,6 +166,10 @@ impl ProblemKind {
 }
 
 impl Problem {
+    fn urgency(&self) -> Option<usize> {
+        kinds::ALL.iter().position(|kind| *kind == self.kind)
+    }
+
     pub(super) fn about(self, names: impl IntoIterator<Item = String>) -> Self {
         Self { about: names.into_iter().collect(), ..self }
     }
@@ -160,13 +193,12 @@ impl Problem {
 }
 
 /// Adds the problems of the pool to `found`.
-fn find_in_pool(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem>) {
+fn find_in_sources(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem>) {
     if status.list_refused {
         found.push(kinds::LIST_REFUSED.problem(
             "the list of endpoints is invalid; the last valid one stays in force, and the log says why",
         ));
     }
-    endpoints(&status.endpoints, status.queue.is_some(), facts, found);
     if let Some(connections) = facts.scrapes_max {
         found.push(kinds::SCRAPES_IN_TURN.problem(format!(
             "metrics pages are read in turn, over {connections} connections: the process may open too few files"
@@ -180,11 +212,6 @@ fn find_in_pool(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem>) 
                 kinds::API_SILENT.problem(format!("the API server does not tell of {resource}"))
             }
         }
-    }));
-    found.extend(facts.objectives.iter().map(|(model, objective)| {
-        kinds::OBJECTIVE_UNKNOWN.problem(format!(
-            "modelObjectives gives {model} the objective {objective}, which does not exist"
-        ))
     }));
 }
 
@@ -270,7 +297,6 @@ fn find_in_cluster(status: &StatusReport, facts: &Facts, found: &mut Vec<Problem
         found.push(kinds::LOG_STOPPED.problem(what));
     }
     peers(cluster, facts, found);
-    found.extend(configurations(&facts.configurations));
     let digests: BTreeSet<_> =
         cluster.replicas.iter().filter_map(|one| one.digest.as_ref()).collect();
     if 1 < digests.len() {

@@ -51,6 +51,7 @@ fn well() -> StatusReport {
         beyond: String::new(),
     };
     StatusReport {
+        pools: None,
         replica: "a".to_owned(),
         version: String::new(),
         pool: String::new(),

@@ -258,7 +258,7 @@ const SHOWN: [(AnswerSum, &str, &str); 10] = [
 
 /// Reads the sums when the page is read.
 #[derive(Debug)]
-pub(super) struct EndpointTrafficMetrics(pub(super) PublishedView);
+pub(crate) struct EndpointTrafficMetrics(pub(crate) PublishedView);
 
 impl Collector for EndpointTrafficMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {

@@ -38,6 +38,11 @@ const POOL: &[Flag] = &[
          endpoints come from Kubernetes",
     ),
     flag(
+        "pool-selector",
+        Text("LABELS", |w| &mut w.pool_selector),
+        "Serve every InferencePool of the namespace with these labels, instead of --pool-name; * selects all",
+    ),
+    flag(
         "pool-namespace",
         Text("NAME", |w| &mut w.pool_namespace),
         "Namespace of the InferencePool; if empty, $NAMESPACE, then \"default\"",
@@ -72,6 +77,11 @@ const CONFIGURATION: &[Flag] = &[
         Text("PATH", |w| &mut w.config_file),
         "File with the EndpointPickerConfig; without it and --config-text, a built-in \
          configuration applies, which takes endpoints from Kubernetes",
+    ),
+    flag(
+        "watch-config-file",
+        Switch(|w| &mut w.watch_config_file),
+        "Use a changed --config-file without a restart, if it is valid",
     ),
     flag(
         "config-text",

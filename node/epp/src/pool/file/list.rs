@@ -10,7 +10,7 @@ use convoy_notation::document::{
     Document, DocumentFaults, DocumentLines, DocumentProblem, Fault, Mapping, Node,
 };
 use convoy_picking::{
-    endpoints::EndpointKey,
+    endpoints::{EndpointKey, ListedPool, PickerService, PoolConfiguration, all_endpoints},
     policies::{Policies, Rewrite, WeightedModel},
 };
 
@@ -18,6 +18,16 @@ use crate::pool::ListedEndpoint;
 
 /// The namespace of an endpoint that names none.
 const NAMESPACE: &str = "default";
+
+/// What the file lists.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileList {
+    /// Of all pools.
+    pub endpoints: Vec<ListedEndpoint>,
+    pub policies: Policies,
+    /// `None` in a file of one pool.
+    pub pools: Option<Vec<ListedPool>>,
+}
 
 /// Reads the file's text.
 ///
@@ -40,7 +50,19 @@ const NAMESPACE: &str = "default";
 ///
 /// `endpoints:` without a value is an empty list, since templates render it so; a file without the key is refused. So are
 /// two endpoints with one name, or at one address. An error has every fault.
-pub fn parse(text: &str) -> Result<(Vec<ListedEndpoint>, Policies), ListFaults> {
+///
+/// A file of several pools has all of that for each:
+///
+/// ```yaml
+/// pools:
+///   - name: chat
+///     service: chat-epp:9002    # what gateways call; without it, the pool's name
+///     configuration: |          # without it, the common one
+///       kind: EndpointPickerConfig
+///       ...
+///     endpoints: [...]
+/// ```
+pub fn parse(text: &str) -> Result<FileList, ListFaults> {
     let mut faults = DocumentFaults::default();
     let document = Document::parse(text);
     let read = faults.keep(document).and_then(|document| read(&document, &mut faults));
@@ -50,15 +72,93 @@ pub fn parse(text: &str) -> Result<(Vec<ListedEndpoint>, Policies), ListFaults> 
     }
 }
 
-fn read(
-    document: &Document,
+fn read(document: &Document, faults: &mut DocumentFaults) -> Option<FileList> {
+    let root = document.root();
+    let mut keys = faults.keep(root.mapping())?;
+    if !has_key(&root, "pools") {
+        let (endpoints, policies) = read_pool(&root, keys, faults);
+        return Some(FileList { endpoints, policies, pools: None });
+    }
+    let entries = faults.keep(keys.list("pools")).unwrap_or_default();
+    faults.extend(keys.unknown_keys());
+    let mut pools = Vec::with_capacity(entries.len());
+    for entry in &entries {
+        let pool = read_named_pool(entry, &pools, faults);
+        pools.extend(pool);
+    }
+    Some(FileList {
+        endpoints: all_endpoints(&pools),
+        policies: Policies::default(),
+        pools: Some(pools),
+    })
+}
+
+/// One of several pools, after those `before` it.
+fn read_named_pool(
+    entry: &Node<'_>,
+    before: &[ListedPool],
     faults: &mut DocumentFaults,
-) -> Option<(Vec<ListedEndpoint>, Policies)> {
-    let mut root = faults.keep(document.root().mapping())?;
-    let entries = read_entries(document, &mut root);
+) -> Option<ListedPool> {
+    let mut keys = faults.keep(entry.mapping())?;
+    let name = read_name(&mut keys, "name")
+        .and_then(|name| keys.required("name", name, "the pool's name"));
+    let name = faults.keep(name).unwrap_or_default();
+    if !name.is_empty() && before.iter().any(|pool| pool.name == name) {
+        faults.extend([keys.refuse("name", "a name of its own (it is listed before)")]);
+    }
+    let service = faults.keep(read_service(&mut keys, &name));
+    let configuration =
+        faults.keep(keys.text("configuration")).flatten().map(|text| PoolConfiguration::Text {
+            origin: format!("the configuration of {name} in the endpoints file"),
+            text: text.to_owned(),
+        });
+    let (endpoints, policies) = read_pool(entry, keys, faults);
+    let mut known = before.iter().flat_map(|pool| &pool.endpoints);
+    let differs = |known: &&ListedEndpoint| {
+        endpoints.iter().any(|own| own.key.address == known.key.address && own != *known)
+    };
+    if let Some(known) = known.find(differs) {
+        let expected = format!(
+            "the same description of {} as in the pool before that lists it",
+            known.key.address
+        );
+        faults.extend([entry.refuse(expected)]);
+    }
+    Some(ListedPool { name, service: service?, configuration, endpoints, policies })
+}
+
+/// Reads `NAME` or `NAME:PORT`.
+fn read_service(keys: &mut Mapping<'_>, pool: &str) -> Result<PickerService, Fault> {
+    let written = keys.text("service")?;
+    let text = written.unwrap_or(pool);
+    let (name, port) = text.split_once(':').map_or((text, None), |(name, port)| (name, Some(port)));
+    let is_label = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    match port.map(str::parse).transpose() {
+        Ok(port) if is_label => Ok(PickerService { name: name.to_owned(), namespace: None, port }),
+        Ok(_) | Err(_) => Err(keys.refuse(
+            if written.is_some() { "service" } else { "name" },
+            "NAME or NAME:PORT of a service, with letters, digits, - and _ in the name",
+        )),
+    }
+}
+
+fn has_key(node: &Node<'_>, wanted: &str) -> bool {
+    node.mapping().is_ok_and(|keys| keys.into_entries().any(|(key, _)| key == wanted))
+}
+
+/// The endpoints and policies among the `keys` of `node`, which may have no others that are unread.
+fn read_pool<'a>(
+    node: &Node<'a>,
+    mut keys: Mapping<'a>,
+    faults: &mut DocumentFaults,
+) -> (Vec<ListedEndpoint>, Policies) {
+    let entries = keys.list("endpoints").and_then(|entries| {
+        let entries = has_key(node, "endpoints").then_some(entries);
+        keys.required("endpoints", entries, "a list of endpoints, [] if there are none")
+    });
     let entries = faults.keep(entries).unwrap_or_default();
-    let policies = read_policies(&mut root, faults);
-    faults.extend(root.unknown_keys());
+    let policies = read_policies(&mut keys, faults);
+    faults.extend(keys.unknown_keys());
     let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     let mut listed = Vec::with_capacity(entries.len());
     for entry in entries {
@@ -78,17 +178,7 @@ fn read(
         }
         faults.extend(entry.unknown_keys());
     }
-    Some((listed, policies))
-}
-
-fn read_entries<'a>(
-    document: &'a Document,
-    root: &mut Mapping<'a>,
-) -> Result<Vec<Node<'a>>, Fault> {
-    let has_key = document.root().mapping()?.into_entries().any(|(key, _)| key == "endpoints");
-    let entries = root.list("endpoints")?;
-    let entries = has_key.then_some(entries);
-    root.required("endpoints", entries, "a list of endpoints, [] if there are none")
+    (listed, policies)
 }
 
 fn read_endpoint(entry: &mut Mapping<'_>, faults: &mut DocumentFaults) -> Option<ListedEndpoint> {

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use convoy_picking::{endpoints::SourceUnusable, policies::Policies};
+use convoy_picking::{
+    endpoints::{ListedPool, SourceUnusable},
+    policies::Policies,
+};
 use convoy_system::file::{self, read_file};
 use notify::{EventKind, RecursiveMode, Watcher, event::AccessKind};
 use tokio::{
@@ -18,7 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::list::{self, ListFaults};
+use super::list::{self, FileList, ListFaults};
 use crate::pool::ListedEndpoint;
 
 /// A larger file is refused. Some 15,000 endpoints fit.
@@ -29,6 +32,8 @@ pub const FILE_BYTES_MAX: u64 = 1024 * 1024;
 pub struct Loaded {
     pub endpoints: Vec<ListedEndpoint>,
     pub policies: Policies,
+    /// `None` in a file of one pool.
+    pub pools: Option<Vec<ListedPool>>,
     pub(super) bytes: Vec<u8>,
 }
 
@@ -41,6 +46,8 @@ pub enum LoadError {
     NotText { path: PathBuf },
     #[error("endpoints file {}: {faults}", path.display())]
     Content { path: PathBuf, faults: ListFaults },
+    #[error("endpoints file {} has changed between one pool and several", path.display())]
+    OtherForm { path: PathBuf },
 }
 
 impl LoadError {
@@ -53,6 +60,7 @@ impl LoadError {
             Self::Read { .. } => {
                 "put a readable file there, or correct the parameter path of file-discovery".into()
             }
+            Self::OtherForm { .. } => "restart the picker, or take the change back".into(),
             Self::NotText { .. } => "save the file as UTF-8".into(),
             Self::Content { faults, .. } => faults.remedy(),
         }
@@ -64,7 +72,9 @@ impl From<LoadError> for SourceUnusable {
         let (what, remedy) = (error.to_string(), error.remedy());
         let cause = match error {
             LoadError::Read { source, .. } => Some(source.into()),
-            LoadError::NotText { .. } | LoadError::Content { .. } => None,
+            LoadError::NotText { .. } | LoadError::Content { .. } | LoadError::OtherForm { .. } => {
+                None
+            }
         };
         Self { what, cause, remedy }
     }
@@ -84,9 +94,9 @@ fn read(path: &Path) -> Result<Vec<u8>, LoadError> {
 fn parse(path: &Path, bytes: Vec<u8>) -> Result<Loaded, LoadError> {
     let text =
         file::text(bytes.clone()).map_err(|_| LoadError::NotText { path: path.to_owned() })?;
-    let (endpoints, policies) = list::parse(&text)
+    let FileList { endpoints, policies, pools } = list::parse(&text)
         .map_err(|faults| LoadError::Content { path: path.to_owned(), faults })?;
-    Ok(Loaded { endpoints, policies, bytes })
+    Ok(Loaded { endpoints, policies, pools, bytes })
 }
 
 /// A change of the file.

@@ -22,7 +22,7 @@ use super::*;
 use crate::pool::{
     Relist, SourceMetrics,
     book::{self, BookMessage},
-    discovery::{Arguments, Msg, SourceFollower},
+    discovery::{DiscoveryArguments, DiscoveryMessage, SourceFollower},
 };
 
 /// Stands in for the book, and forwards the names of each list.
@@ -55,10 +55,10 @@ struct Fixture {
     directory: tempfile::TempDir,
     lists: mpsc::UnboundedReceiver<Vec<String>>,
     file: FileSource,
-    arguments: Arguments,
+    arguments: DiscoveryArguments,
     policies: PublishedPolicies,
     metrics: SourceMetrics,
-    actor: ActorRef<Msg>,
+    actor: ActorRef<DiscoveryMessage>,
 }
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -76,9 +76,17 @@ impl Fixture {
         let file = FileSource::new(path, true);
         let (source, policies) = (Arc::new(file.clone()), PublishedPolicies::default());
         let metrics = SourceMetrics::default();
-        let arguments = Arguments::new(source, policies.clone(), intake, metrics.clone());
+        let arguments = DiscoveryArguments::new(
+            source,
+            policies.clone(),
+            tokio::sync::watch::Sender::default(),
+            intake,
+            metrics.clone(),
+        );
         let view = PublishedView::new();
-        arguments.seed(&book::Arguments { published: view, slots: Arc::default() }).unwrap();
+        arguments
+            .seed(&book::BookArguments { published: view, slots: Arc::default(), pools: None })
+            .unwrap();
         let (actor, _) = Actor::spawn(None, SourceFollower, arguments.clone()).await.unwrap();
         Self { directory, lists, file, arguments, policies, metrics, actor }
     }

@@ -91,13 +91,14 @@ fn write(path: &Path, servers: &[&Server]) {
     std::fs::write(path, text).unwrap();
 }
 
-fn settings(path: &Path) -> Settings {
-    Settings {
-        pool: "pool".into(),
+fn settings(path: &Path) -> TreeSettings {
+    TreeSettings {
+        pools: None,
         discovery: DiscoverySettings {
             name: "file-discovery",
             source: Arc::new(FileSource::new(path.to_owned(), true)),
             policies: PublishedPolicies::default(),
+            listed: watch::Sender::default(),
         },
         listing: SourceMetrics::default(),
         metrics: Some(MetricsReading::default()),
@@ -277,7 +278,7 @@ async fn a_child_that_fails_too_often_ends_the_tree_but_not_the_view() {
 async fn errors_of_the_start_have_a_remedy() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("endpoints.yaml");
-    let refused = async |settings: Settings| {
+    let refused = async |settings: TreeSettings| {
         let (view, registry) = (PublishedView::new(), &mut Registry::default());
         let error = start(settings, view, Vec::new(), registry).await.unwrap_err();
         assert!(!error.remedy().is_empty());

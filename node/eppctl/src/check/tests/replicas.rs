@@ -33,6 +33,7 @@ fn status() -> String {
         problem("the pool has no endpoints", "eppctl check, or look into the endpoints file"),
     ];
     let status = StatusReport {
+        pools: None,
         replica: "epp".to_owned(),
         version: "0.1.0".to_owned(),
         pool: "llama".to_owned(),

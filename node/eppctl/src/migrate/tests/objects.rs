@@ -114,7 +114,7 @@ fn a_picker_reads_the_same_of_a_converted_pool() {
 #[test]
 fn requests_have_the_same_priority_and_target_models_after_a_migration() {
     let policies = |text: &str, group| {
-        let mut index = PolicyIndex::new(PoolIdentity { group, name: "llama".to_owned() });
+        let mut index = PolicyIndex::default();
         for (kind, object) in objects(text) {
             let kind = match kind.as_str() {
                 "InferenceModel" => Kind::Model,
@@ -123,7 +123,7 @@ fn requests_have_the_same_priority_and_target_models_after_a_migration() {
             };
             index.apply(kind, PolicyObject::read(kind, &object).unwrap());
         }
-        index.policies()
+        index.of(&PoolIdentity { group, name: "llama".to_owned() }, &[].into())
     };
     let before = policies(MODEL, KindGroup::NetworkingExperimental);
     let after = policies(&migrated(MODEL, &settings()).0, KindGroup::Networking);

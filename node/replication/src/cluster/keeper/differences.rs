@@ -39,6 +39,8 @@ pub(super) struct IndexedPool<'a> {
     pub(super) sizes: TextSizes,
     /// Whether an endpoint holds as much as it has room for.
     pub(super) is_full: &'a dyn Fn(EndpointSlot) -> bool,
+    /// The most blocks of endpoints whose pools have used their part of the index.
+    pub(super) ceilings: &'a BTreeMap<SocketAddr, u32>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +51,8 @@ struct ListedSince {
     /// Restarts that this replica had seen when the log's incarnation of it started.
     restarts: Option<u64>,
     learned: LearnedCapacity,
+    /// The log's capacity may be a ceiling, which is to be lifted even if the engine reports none.
+    had_ceiling: bool,
     /// What had been found in its cache at the last comparison.
     cached: CachedTokens,
 }
@@ -63,7 +67,7 @@ impl Differences {
         &mut self,
         view: &View,
         elsewhere: &dyn Fn(SocketAddr) -> bool,
-        IndexedPool { endpoints, sizes, is_full }: IndexedPool<'_>,
+        IndexedPool { endpoints, sizes, is_full, ceilings }: IndexedPool<'_>,
         now: Instant,
     ) -> Vec<EndpointChange> {
         // The absence of an endpoint counts from the leader's first comparison.
@@ -80,7 +84,9 @@ impl Differences {
             let reported =
                 sample.and_then(|sample| self.settings.reported_blocks(&sample.load, sizes));
             let assumed = self.settings.assumed_blocks(sizes);
-            if let Some(reported) = reported {
+            // What is logged and found under a ceiling says nothing of the cache.
+            let ceiling = ceilings.get(&address).copied();
+            if let (Some(reported), None) = (reported, ceiling) {
                 let logged = endpoints.get(&address).map(|(_, logged)| logged.capacity_blocks);
                 seen.learned.resume(
                     logged.filter(|&blocks| blocks != assumed).unwrap_or(reported),
@@ -90,13 +96,16 @@ impl Differences {
             let reported = reported.map(|blocks| seen.learned.of(blocks));
             self.cached = self.cached.plus(cached.since(seen.cached));
             seen.cached = cached;
-            let is_full = endpoints.get(&address).is_some_and(|(_, logged)| is_full(logged.slot));
+            let is_full = ceiling.is_none()
+                && endpoints.get(&address).is_some_and(|(_, logged)| is_full(logged.slot));
             seen.learned.observe(cached, self.cached, is_full, now);
-            let capacity = reported.unwrap_or(assumed);
+            let capacity = reported.unwrap_or(assumed).min(ceiling.unwrap_or(u32::MAX));
+            seen.had_ceiling |= ceiling.is_some();
+            let wanted = (reported.is_some() || seen.had_ceiling).then_some(capacity);
             changes.extend(match endpoints.get(&address) {
                 None => seen.joins(member, capacity, now),
                 Some(&(known, logged)) => seen.restarts_as(member, known, capacity).or_else(|| {
-                    let differs = reported.filter(|&blocks| blocks != logged.capacity_blocks)?;
+                    let differs = wanted.filter(|&blocks| blocks != logged.capacity_blocks)?;
                     seen.resized(Endpoint::new(address, known), differs, now)
                 }),
             });
@@ -122,6 +131,7 @@ impl ListedSince {
             resized_at: None,
             restarts: None,
             learned: LearnedCapacity::default(),
+            had_ceiling: false,
             cached: CachedTokens::default(),
         }
     }

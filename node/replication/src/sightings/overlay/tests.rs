@@ -9,7 +9,6 @@ use convoy_picking::endpoints::{
 };
 use convoy_serving::{
     fixture::{endpoint, parameters, settings, view},
-    metrics::PickMetrics,
     prefix::{Prefixes, PromptQuery, PromptScratch, SightingLimits},
     published::PublishedView,
 };
@@ -39,7 +38,6 @@ impl Fixture {
     fn new(endpoints: &[&Arc<PoolEndpoint>]) -> Self {
         let (mut registry, published) = (Registry::default(), PublishedView::new());
         published.store(view(endpoints), true);
-        let picks = PickMetrics::register(&mut registry);
         let bounds = SightingLimits {
             memberships_max: 1_000_000,
             sightings_waiting_max: 100,
@@ -47,15 +45,8 @@ impl Fixture {
         };
         let params = parameters(0).hash;
         let log = cluster::ReplicatedLog::default();
-        let roads = SightingRoads::new(
-            params,
-            settings(),
-            bounds,
-            published.clone(),
-            log,
-            &mut registry,
-            picks,
-        );
+        let roads =
+            SightingRoads::new(params, settings(), bounds, published.clone(), log, &mut registry);
         Self { view: published, prefixes: roads.prefixes(), roads, registry }
     }
 

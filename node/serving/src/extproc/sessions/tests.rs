@@ -21,11 +21,12 @@ use prost::Message as _;
 
 use crate::{
     bounds::{Bounds, ConnectionLimits},
-    extproc::{Behaviour, Exchange, RecentPicks, ResponseObservation, Service, ThreadContext},
+    extproc::{
+        Behaviour, Exchange, PoolService, ProcessService, ResponseObservation, ThreadContext,
+    },
     fixture,
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
     prefix::SightingLimits,
-    published::{PublishedPolicies, PublishedSpeeds, PublishedView},
+    published::PublishedView,
 };
 
 const RESPONSES: &str = "/v1/responses";
@@ -62,41 +63,30 @@ impl Picker {
         });
         let members: Vec<_> = members.collect();
         view.store(fixture::view(&members.iter().collect::<Vec<_>>()), true);
-        let picks = PickMetrics::register(&mut registry);
-        let bounds = SightingLimits {
+        let limits = SightingLimits {
             memberships_max: 1 << 20,
             sightings_waiting_max: 100,
             sightings_bytes_max: 1 << 20,
         };
-        let service = Service {
-            view,
-            speeds: PublishedSpeeds::default(),
-            config,
-            prefixes: Some(fixture::prefixes(fixture::settings(), bounds)),
-            behaviour: Behaviour {
-                load_age_max: Duration::from_secs(2),
-                observation: ResponseObservation::Full,
-                request_deadline: Duration::from_mins(1),
-                apply_subset: true,
-                emit_scores: false,
-                report_served: false,
-            },
-            bounds: Bounds::new(ConnectionLimits {
-                body_bytes_max: 1 << 20,
-                bodies_bytes_max: 1 << 20,
-                streams_max: 10,
-                connections_max: 1,
-                transit_bytes_max: 1 << 20,
-            }),
-            streams: StreamMetrics::register(&mut registry),
-            picks,
-            policies: PublishedPolicies::default(),
-            queue: None,
-            tenants: None,
-            models: None,
-            recent_picks: RecentPicks::default(),
-            traces: None,
-            requests: RequestMetrics::register(&mut registry),
+        let bounds = Bounds::new(ConnectionLimits {
+            body_bytes_max: 1 << 20,
+            bodies_bytes_max: 1 << 20,
+            streams_max: 10,
+            connections_max: 1,
+            transit_bytes_max: 1 << 20,
+        });
+        let process = Arc::new(ProcessService::new(bounds, None, &mut registry));
+        let behaviour = Behaviour {
+            load_age_max: Duration::from_secs(2),
+            observation: ResponseObservation::Full,
+            request_deadline: Duration::from_mins(1),
+            apply_subset: true,
+            emit_scores: false,
+            report_served: false,
+        };
+        let service = PoolService {
+            prefixes: Some(fixture::prefixes(fixture::settings(), limits)),
+            ..PoolService::new(String::new(), process, view, config, behaviour, &mut registry)
         };
         Self(ThreadContext::new(Arc::new(service), fastrand::Rng::with_seed(7)))
     }
@@ -121,8 +111,7 @@ impl Picker {
             Request::ResponseHeaders(with_headers([(":status", "200")].into_iter())),
             Request::ResponseBody(whole(response)),
         ];
-        let mut exchange =
-            Exchange::open(crate::extproc::CallingGateway::default(), &self.0, clock::now());
+        let mut exchange = Exchange::open(&self.0, clock::now());
         let mut served = Served::default();
         for request in messages {
             let message = ProcessingRequest { request: Some(request), ..Default::default() };

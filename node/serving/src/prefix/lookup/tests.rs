@@ -10,7 +10,6 @@ use prometheus_client::registry::Registry;
 use super::*;
 use crate::{
     fixture::{endpoint, parameters, prefixes, settings, view},
-    metrics::PickMetrics,
     prefix::chains::PROMPTS_MAX,
 };
 
@@ -177,8 +176,7 @@ fn a_block_has_as_many_tokens_as_the_cluster_was_formed_with() {
 fn waiting_sightings_are_bounded_in_number_and_memory_and_drops_are_counted() {
     let bounds = SightingLimits { sightings_bytes_max: 4096, ..BOUNDS };
     let mut registry = Registry::default();
-    let picks = PickMetrics::register(&mut registry);
-    let metrics = PrefixMetrics::register(&mut registry, picks);
+    let metrics = PrefixMetrics::register(&mut registry);
     let prefixes =
         Prefixes::new(parameters(1).hash, settings(), bounds, metrics, TokenLengths::default());
     let a = endpoint("a", 0);

@@ -21,9 +21,10 @@ use tokio::sync::watch;
 use super::*;
 use crate::{
     bounds::{self, Bounds},
-    extproc::{Behaviour, RecentPicks, ResponseObservation, Service},
-    metrics::{PickMetrics, RequestMetrics, StreamMetrics},
-    published::{PublishedModels, PublishedPolicies, PublishedSpeeds, PublishedView},
+    extproc::{Behaviour, PoolService, ProcessService, ResponseObservation},
+    fixture,
+    pools::{Pools, PublishedPools},
+    published::{PublishedModels, PublishedView},
     readiness::{LifePhase, Readiness},
     server::{ServerPhase, serving_thread::SharedServer},
     watchdog::Heartbeat,
@@ -52,7 +53,7 @@ impl Gateway {
         Self::of(service(&ConfigSource::BuiltIn))
     }
 
-    fn of(service: Service) -> Self {
+    fn of(service: PoolService) -> Self {
         let thread = thread(service);
         let readiness = thread.shared.readiness.clone();
         let (http2, streams) = (
@@ -150,11 +151,15 @@ impl Gateway {
 }
 
 /// A thread that serves with `service`.
-pub(in crate::server) fn thread(service: Service) -> Rc<ServingThread> {
+pub(in crate::server) fn thread(service: PoolService) -> Rc<ServingThread> {
     let readiness = Readiness::default();
     readiness.set(LifePhase::Serving);
     let shared = SharedServer {
-        service: Arc::new(service),
+        service: Arc::clone(&service.process),
+        pools: PublishedPools::new(Pools {
+            common: Arc::new(fixture::served(service)),
+            named: None,
+        }),
         tls: None,
         limits: Limits::default(),
         readiness,
@@ -261,7 +266,7 @@ fn status(block: &[u8]) -> &str {
 }
 
 /// What serves exchanges of one endpoint.
-pub(in crate::server) fn service(configuration: &ConfigSource) -> Service {
+pub(in crate::server) fn service(configuration: &ConfigSource) -> PoolService {
     let checked = load(configuration, &Overrides::default(), &PLUGINS).unwrap();
     let mut registry = Registry::default();
     let view = PublishedView::new();
@@ -277,36 +282,23 @@ pub(in crate::server) fn service(configuration: &ConfigSource) -> Service {
     };
     let member = Member { endpoint: Arc::new(endpoint), ready: true, sample: None };
     view.store(View { members: vec![member] }, true);
-    Service {
-        view,
-        speeds: PublishedSpeeds::default(),
-        config: checked,
-        prefixes: None,
-        behaviour: Behaviour {
-            load_age_max: Duration::from_secs(2),
-            observation: ResponseObservation::Full,
-            request_deadline: Duration::from_mins(1),
-            apply_subset: true,
-            emit_scores: false,
-            report_served: false,
-        },
-        bounds: Bounds::new(bounds::ConnectionLimits {
-            connections_max: 1,
-            transit_bytes_max: 1 << 20,
-            streams_max: 100,
-            body_bytes_max: 1 << 20,
-            bodies_bytes_max: 1 << 20,
-        }),
-        streams: StreamMetrics::register(&mut registry),
-        picks: PickMetrics::register(&mut registry),
-        policies: PublishedPolicies::default(),
-        queue: None,
-        tenants: None,
-        models: None,
-        recent_picks: RecentPicks::default(),
-        traces: None,
-        requests: RequestMetrics::register(&mut registry),
-    }
+    let bounds = Bounds::new(bounds::ConnectionLimits {
+        connections_max: 1,
+        transit_bytes_max: 1 << 20,
+        streams_max: 100,
+        body_bytes_max: 1 << 20,
+        bodies_bytes_max: 1 << 20,
+    });
+    let process = Arc::new(ProcessService::new(bounds, None, &mut registry));
+    let behaviour = Behaviour {
+        load_age_max: Duration::from_secs(2),
+        observation: ResponseObservation::Full,
+        request_deadline: Duration::from_mins(1),
+        apply_subset: true,
+        emit_scores: false,
+        report_served: false,
+    };
+    PoolService::new(String::new(), process, view, checked, behaviour, &mut registry)
 }
 
 const EVENTS: &str = "text/event-stream";
@@ -328,7 +320,7 @@ fn health_is_answered_while_streams_are_left() {
 #[test]
 fn a_client_that_asks_for_the_models_is_answered_here_if_a_plugin_says_so() {
     let asks = |models: Option<PublishedModels>, path| {
-        let mut gateway = Gateway::of(Service { models, ..service(&ConfigSource::BuiltIn) });
+        let mut gateway = Gateway::of(PoolService { models, ..service(&ConfigSource::BuiltIn) });
         gateway.opens(1, std::str::from_utf8(PROCESS_PATH).unwrap());
         let get = headers(&[(":method", "GET"), (":path", path)], END);
         gateway.says(1, Request::RequestHeaders(get));

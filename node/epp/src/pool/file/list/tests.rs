@@ -14,7 +14,7 @@ fn only(text: &str) -> ListedEndpoint {
 
 /// The endpoints in `text`.
 fn parse(text: &str) -> Result<Vec<ListedEndpoint>, ListFaults> {
-    super::parse(text).map(|(endpoints, _)| endpoints)
+    super::parse(text).map(|list| list.endpoints)
 }
 
 #[test]
@@ -214,5 +214,26 @@ proptest::proptest! {
     fn no_text_panics(text in "[a-z:{}\\[\\]&*\\-'\" \n0-9.,]{0,200}") {
         let _ = parse(&text);
         let _ = parse(&format!("endpoints: [{{{text}}}]"));
+    }
+}
+
+#[test]
+fn every_mistake_in_a_file_of_pools_is_named() {
+    let text = r#"pools:
+- {name: chat, endpoints: [{name: a, address: 10.0.0.1, port: "8000"}]}
+- {name: chat, service: "chat-epp:grpc", endpoints: [{name: a, address: 10.0.0.1, port: "8000", ready: false}]}
+- {name: qwen2.5, config: other.yaml}
+endpoints: []
+"#;
+    let said = parse(text).unwrap_err().to_string();
+    for place in [
+        "pools[1].name",
+        "pools[1].service",
+        "same description of 10.0.0.1:8000",
+        "pools[2].name",
+        "pools[2].endpoints",
+        "config",
+    ] {
+        assert!(said.contains(place), "{place} in {said}");
     }
 }

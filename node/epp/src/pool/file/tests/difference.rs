@@ -4,7 +4,7 @@ use super::super::*;
 use crate::pool::file::list::parse;
 
 fn listed(entries: &str) -> Vec<ListedEndpoint> {
-    parse(&format!("endpoints: [{entries}]")).unwrap().0
+    parse(&format!("endpoints: [{entries}]")).unwrap().endpoints
 }
 
 #[test]

@@ -19,7 +19,12 @@ impl Pool {
     fn follow(&mut self, differences: &mut Differences, view: &View, now: Instant) -> Vec<String> {
         let elsewhere = |_| self.1;
         let sizes = TextSizes::of_blocks(settings().block_bytes());
-        let pool = IndexedPool { endpoints: &self.0, sizes, is_full: &|_| true };
+        let pool = IndexedPool {
+            endpoints: &self.0,
+            sizes,
+            is_full: &|_| true,
+            ceilings: &BTreeMap::new(),
+        };
         let changes = differences.find(view, &elsewhere, pool, now);
         changes.into_iter().map(|change| self.apply(change)).collect()
     }

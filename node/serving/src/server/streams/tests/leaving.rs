@@ -25,7 +25,7 @@ fn the_prompt_of_a_stream_that_is_left_is_proposed_to_the_log() {
     prefixes.intake.deliver_by(|_| true);
     prefixes.proposals.deliver_by(move |_| proposals.send(()).is_ok());
     let mut gateway =
-        Gateway::of(Service { prefixes: Some(prefixes), ..service(&ConfigSource::BuiltIn) });
+        Gateway::of(PoolService { prefixes: Some(prefixes), ..service(&ConfigSource::BuiltIn) });
     gateway.begins(1);
     let request = format!(r#"{{"model":"m","prompt":"{}"}}"#, "a".repeat(1024));
     gateway.says(1, Request::RequestBody(HttpBody { body: request.into(), ..body("", END) }));
@@ -127,7 +127,7 @@ fn a_response_that_begins_is_not_left_before_its_first_piece() {
 /// agentgateway answers 500 when a stream ends before the response, and cuts a response in the middle of which it ends.
 #[test]
 fn a_gateway_other_than_envoy_keeps_its_streams_to_the_end_of_the_response() {
-    let unobserved = |mut service: Service| {
+    let unobserved = |mut service: PoolService| {
         service.behaviour.observation = ResponseObservation::Off;
         service
     };

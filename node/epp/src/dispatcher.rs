@@ -1,0 +1,67 @@
+//! The dispatcher: runs [`queue::dispatch`] for every queue.
+//!
+//! It is a worker.
+//! Owns: nothing; requests wait in their pool's queue.
+//! Receives: changes of the pools.
+//! Publishes: verdicts, to the connections of the requests.
+//! Restarts: without a loss, except that requests in the queue of a replaced configuration wait until their clients leave.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use convoy_replication::cluster::ReplicatedLog;
+use convoy_serving::{
+    extproc::PoolService,
+    pools::PublishedPools,
+    queue::{self, RequestQueue},
+};
+use convoy_supervision::{ChildSpec, Policy};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use tokio::time::sleep;
+
+/// Between two looks at whether a queue is still in use.
+const USE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The dispatcher as a supervisor's child. `log` knows how many replicas share the room.
+pub fn child(pools: PublishedPools, log: ReplicatedLog) -> ChildSpec {
+    ChildSpec::worker("dispatcher", Policy::ESSENTIAL, move || run(pools.clone(), log.clone()))
+}
+
+async fn run(pools: PublishedPools, log: ReplicatedLog) {
+    let (mut changes, mut running) = (pools.changes(), FuturesUnordered::new());
+    let mut known: Vec<Weak<PoolService>> = Vec::new();
+    loop {
+        known.retain(|service| 0 < service.strong_count());
+        for pool in pools.load().served() {
+            let service = Arc::downgrade(&pool.service);
+            if let Some(queue) = &pool.service.queue
+                && !known.iter().any(|known| known.ptr_eq(&service))
+            {
+                known.push(service.clone());
+                running.push(dispatch(queue.clone(), service, log.clone()));
+            }
+        }
+        tokio::select! {
+            biased;
+            signal = changes.changed() => if signal.is_err() { return },
+            Some(()) = running.next() => {}
+        }
+    }
+}
+
+/// Ends when neither the pools nor any request has the queue's `service`.
+async fn dispatch(queue: RequestQueue, service: Weak<PoolService>, log: ReplicatedLog) {
+    let members = || log.view().replicas.iter().filter(|replica| replica.id.is_some()).count();
+    let in_use = async {
+        while 0 < service.strong_count() {
+            sleep(USE_CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = queue::dispatch(queue, members) => {}
+        () = in_use => {}
+    }
+}

@@ -1,0 +1,40 @@
+//! A `ConfigMap`, as far as it holds configurations of a picker.
+
+use std::collections::BTreeMap;
+
+use super::{ApiObject, Kind, Unreadable};
+
+/// Every configuration names its kind. Entries without it are not kept, since a namespace may have megabytes of them.
+const KIND: &str = "EndpointPickerConfig";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigMap {
+    pub name: String,
+    /// Its entries that are configurations, by key.
+    configurations: BTreeMap<String, String>,
+}
+
+impl ConfigMap {
+    pub fn read(kind: Kind, object: &ApiObject) -> Result<Self, Unreadable> {
+        let mut configurations: BTreeMap<String, String> = object.read_data(kind)?;
+        configurations.retain(|_, text| text.contains(KIND));
+        Ok(Self { name: object.name().to_owned(), configurations })
+    }
+
+    /// The configuration under `key` or, without one, the only one. The error says what is missing.
+    pub fn configuration(&self, key: Option<&str>) -> Result<&str, String> {
+        let name = &self.name;
+        if let Some(key) = key {
+            let missing = || format!("ConfigMap {name} has no {KIND} under the key {key}");
+            return self.configurations.get(key).map(String::as_str).ok_or_else(missing);
+        }
+        let mut all = self.configurations.iter();
+        match (all.next(), all.next()) {
+            (Some((_, only)), None) => Ok(only),
+            (Some((first, _)), Some(_)) => Err(format!(
+                "ConfigMap {name} has several configurations; name one, as in {name}/{first}"
+            )),
+            (None, _) => Err(format!("ConfigMap {name} has no {KIND}")),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Each pool's part of the index, while the pools together would hold more than it has room for.
+//!
+//! A full index evicts what is oldest in any pool, so a busy pool would push out the conversations of quiet ones. Instead the
+//! pools that hold most get a common ceiling, as high as the others leave room for.
+
+use std::{collections::BTreeMap, net::SocketAddr};
+
+/// A pool's endpoints, each with the blocks that the index holds of it.
+pub(super) type HeldBlocks = Vec<(SocketAddr, u64)>;
+
+/// The most blocks of each endpoint that has a ceiling.
+pub(super) fn ceilings(pools: &[HeldBlocks], memberships_max: u64) -> BTreeMap<SocketAddr, u32> {
+    let mut pools: Vec<_> = pools.iter().map(|pool| (wanted(pool), pool)).collect();
+    pools.sort_by_key(|&(wanted, _)| wanted);
+    let (mut room, mut rest) = (memberships_max, pools.as_slice());
+    while let [(wanted, _), others @ ..] = rest
+        && *wanted <= room / rest.len() as u64
+    {
+        (room, rest) = (room - wanted, others);
+    }
+    let mut ceilings = BTreeMap::new();
+    // One pool by itself takes room from nobody.
+    for (_, pool) in rest.iter().filter(|_| 1 < pools.len()) {
+        let blocks = coarse(room / rest.len() as u64 / pool.len() as u64);
+        for &(address, _) in *pool {
+            let ceiling = ceilings.entry(address).or_insert(blocks);
+            *ceiling = blocks.max(*ceiling);
+        }
+    }
+    ceilings
+}
+
+/// What a pool holds, and a quarter more to grow until ceilings are set again.
+fn wanted(pool: &HeldBlocks) -> u64 {
+    let held: u64 = pool.iter().map(|&(_, held)| held).sum();
+    held + held / 4
+}
+
+/// `blocks` rounded down by an eighth at most, since every change of a ceiling is an entry of the log.
+fn coarse(blocks: u64) -> u32 {
+    let blocks = u32::try_from(blocks).unwrap_or(u32::MAX).max(1);
+    let dropped_bits = blocks.ilog2().saturating_sub(3);
+    blocks >> dropped_bits << dropped_bits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows are pools, with what each endpoint holds. Returns each endpoint's ceiling in an index of 1,280 blocks.
+    fn check(rows: &[&[u64]]) -> Vec<Option<u32>> {
+        let mut ports = 1..;
+        let mut held = |&blocks: &u64| (([10, 0, 0, 1], ports.next().unwrap()).into(), blocks);
+        let pools: Vec<HeldBlocks> =
+            rows.iter().map(|row| row.iter().map(&mut held).collect()).collect();
+        let ceilings = ceilings(&pools, 1280);
+        pools.iter().flatten().map(|(address, _)| ceilings.get(address).copied()).collect()
+    }
+
+    #[test]
+    fn no_pool_has_a_ceiling_while_there_is_room() {
+        assert_eq!(check(&[&[900], &[50], &[]]), [None, None]);
+    }
+
+    #[test]
+    fn a_busy_pool_gets_what_quiet_ones_leave() {
+        assert_eq!(check(&[&[560, 560], &[100], &[60]]), [Some(512), Some(512), None, None]);
+    }
+
+    #[test]
+    fn busy_pools_get_equal_parts_however_many_endpoints_they_have() {
+        assert_eq!(check(&[&[350, 350], &[580]]), [Some(320), Some(320), Some(640)]);
+    }
+
+    #[test]
+    fn a_ceiling_stays_while_its_pool_fills_it() {
+        assert_eq!(check(&[&[512, 512], &[100], &[60]]), [Some(512), Some(512), None, None]);
+    }
+
+    #[test]
+    fn an_only_pool_has_no_ceiling() {
+        assert_eq!(check(&[&[1280]]), [None]);
+    }
+}
