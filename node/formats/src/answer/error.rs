@@ -14,15 +14,13 @@ pub enum AnswerError {
 
 static ERROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"error\""));
 
-/// Keys whose value `"error"` says that there is one. It may also be a token of the answer.
-const TELLING_KEYS: [&[u8]; 3] = [b"\"object\"", b"\"type\"", b"\"finish_reason\""];
-
 /// What errors of clients are called.
 const REQUEST_ERRORS: [&[u8]; 2] = [b"BadRequest", b"invalid_request"];
 
 /// The error in a chunk of a response, if it has one. One that is cut between two chunks is not found.
 ///
-/// A chunk is not parsed. Text of the answer cannot look like an error, since quotes in strings are escaped.
+/// Most chunks are not parsed. Text of the answer cannot look like an error, since quotes in strings are escaped. Schemas and
+/// arguments of tools can, so it matters where in its document the word stands.
 pub fn answer_error(chunk: &[u8]) -> Option<AnswerError> {
     let is_error = |at: usize| {
         let (before, from) = chunk.split_at_checked(at)?;
@@ -32,14 +30,46 @@ pub fn answer_error(chunk: &[u8]) -> Option<AnswerError> {
         let after = from.get(ERROR.needle().len()..)?.trim_ascii_start();
         let Some(value) = after.strip_prefix(b":") else {
             let key = before.trim_ascii_end().strip_suffix(b":")?.trim_ascii_end();
-            return TELLING_KEYS.iter().any(|telling| key.ends_with(telling)).then_some(());
+            let is_kind = key.ends_with(b"\"object\"") || key.ends_with(b"\"type\"");
+            let tells = key.ends_with(b"\"finish_reason\"") || is_kind && is_of_document(before);
+            return tells.then_some(());
         };
-        matches!(value.trim_ascii_start().first(), Some(b'{' | b'"')).then_some(())
+        let has_value = matches!(value.trim_ascii_start().first(), Some(b'{' | b'"'));
+        (has_value && is_of_document(before)).then_some(())
     };
     ERROR.find_iter(chunk).find_map(is_error)?;
     let is_clients = REQUEST_ERRORS.iter().any(|name| memchr::memmem::find(chunk, name).is_some())
         || code(chunk).is_some_and(|first| first == b'4');
     Some(if is_clients { AnswerError::Request } else { AnswerError::Server })
+}
+
+/// Whether what comes after `before` is a member of a whole document or event, or of the `response` in one.
+fn is_of_document(before: &[u8]) -> bool {
+    let line =
+        memchr::memmem::rfind(before, b"\ndata:").or_else(|| memchr::memmem::rfind(before, b"\n{"));
+    let document = before.get(line.unwrap_or(0)..).unwrap_or_default().trim_ascii_start();
+    let document = document.strip_prefix(b"data:").unwrap_or(document).trim_ascii_start();
+    let (mut depth, mut in_string, mut is_escaped, mut in_response) =
+        (0_usize, false, false, false);
+    for (at, &byte) in document.iter().enumerate() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            b'{' | b'[' if !in_string => {
+                depth += 1;
+                if depth == 2 {
+                    let key =
+                        document.get(..at).and_then(|key| key.trim_ascii_end().strip_suffix(b":"));
+                    in_response =
+                        key.is_some_and(|key| key.trim_ascii_end().ends_with(b"\"response\""));
+                }
+            }
+            b'}' | b']' if !in_string => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    document.starts_with(b"{") && (depth == 1 || depth == 2 && in_response)
 }
 
 /// The first digit of the status in an error.
@@ -78,6 +108,22 @@ mod tests {
                 "none",
             ),
             (r#"data: {"choices":[{"delta":{"content":"error"}}]}"#, "none"),
+            (
+                r#"data: {"type":"response.failed","response":{"id":"}","error":{"code":"server_error"}}}"#,
+                "server",
+            ),
+            ("data: {\"choices\":[]}\n\ndata: {\"error\":\"the engine is dead\"}\n\n", "server"),
+            ("{\n  \"error\": {\n    \"code\": 500\n  }\n}", "server"),
+            (
+                r#"data: {"response":{"tools":[{"parameters":{"properties":{"error":{"type":"string"}}}}]}}"#,
+                "none",
+            ),
+            (
+                r#"{"content":[{"type":"tool_use","input":{"error":"disk full","type":"error"}}]}"#,
+                "none",
+            ),
+            (r#"{"metadata":{"error":"none"}}"#, "none"),
+            (r#"ties":{"error":{"type":"string"}}}}]}}"#, "none"),
             ("data: [DONE]", "none"),
             ("", "none"),
         ];
