@@ -4,6 +4,22 @@
 # The name of the picker's objects, if an existing pool names its Service; "" means <release>-epp.
 fullnameOverride: ""
 
+# Many pools behind one cluster of replicas (docs/pools.md), instead of the one that `router` describes. Pools and
+# configurations then change without a restart. Group and failure mode are those of `router.inferencePool`.
+#   - name: chat                      # of the InferencePool
+#     matchLabels: {app: chat}        # of its model servers
+#     targetPorts: [{number: 8000}]   # without it, those of `router.modelServers`
+#     service: chat-picker            # what gateways call, and its ConfigMap; without it, <pool>-<release>-epp
+#     pluginsConfig: {}               # its own EndpointPickerConfig; without it, that of `router.epp`
+#     inferenceObjectives: []         # as in `router`; no two pools can have the same name for one
+#     headerMatches: {x-model: chat}  # as in `httpRoute`, like baseModel; no two pools can have the same
+#   - name: code
+#     create: false                   # somebody else makes the pool and its route; the chart makes its Service
+pools: []
+# The labels of the InferencePools to serve, whoever makes them: "team=a", or "*" for all in the namespace. The chart
+# gives them to the pools that it makes. With `pools`, "" means convoy/picker=<release>-epp.
+poolSelector: ""
+
 router:
   imagePullSecrets: []
   extraServicePorts: []               # of the Service that gateways use
@@ -160,10 +176,10 @@ provider:
     # node fails in any case. Leave it off with a single replica.
     http2KeepAlive: false
     destinationRule:
-      host: ""                        # the picker's Service
+      host: ""                        # the picker's Service; those of `pools` get rules of their own
       trafficPolicy: {}               # merged over what the chart sets
 
-# A route from a Gateway to the pool.
+# A route from a Gateway to each pool.
 httpRoute:
   create: false
   inferenceGatewayName: inference-gateway

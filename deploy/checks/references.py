@@ -21,6 +21,8 @@ def wanted(thing):
         picker = spec.get("endpointPickerRef") or spec["extensionRef"]
         port = picker.get("port", {}).get("number") or picker.get("portNumber") or 9002
         yield "Service", picker["name"], port
+        if named := thing["metadata"].get("annotations", {}).get("convoy/config-map"):
+            yield "ConfigMap", named.partition("/")[0], None
     elif kind == "HTTPRoute":
         for rule in spec["rules"]:
             for backend in rule["backendRefs"]:

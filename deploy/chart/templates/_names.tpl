@@ -26,8 +26,10 @@
 {{ .Values.router.cluster.credentials.secretName | default (printf "%s-cluster" (include "convoy.name" .)) }}
 {{- end }}
 
+{{/* The release's one InferencePool; nothing if it has many, or finds pods by their labels. */}}
 {{- define "convoy.pool" -}}
-{{- if .Values.router.inferencePool.create }}{{ include "convoy.release" . }}{{ else }}{{ .Values.router.inferencePool.name }}{{ end }}
+{{- if include "convoy.poolSelector" . }}
+{{- else if .Values.router.inferencePool.create }}{{ include "convoy.release" . }}{{ else }}{{ .Values.router.inferencePool.name }}{{ end }}
 {{- end }}
 
 {{- define "convoy.selector" -}}
@@ -66,12 +68,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 {{- end }}
 
-{{/* The built-in configuration with what the values say of engines, their metrics pages and parsers. */}}
+{{/* The built-in configuration with what the values say of engines, their metrics pages and parsers. Many pools
+     have it as a file in any case, so that the first edit needs no restart either. */}}
 {{- define "convoy.adjusted" -}}
 {{- $epp := .Values.router.epp }}
 {{- $engine := .Values.router.modelServers.type }}
 {{- $parsers := $epp.parsers | default (list $epp.parser | compact) }}
-{{- if or $parsers $epp.metricsDataSource (ne $engine "vllm") }}
+{{- if or $parsers $epp.metricsDataSource (ne $engine "vllm") (include "convoy.poolSelector" .) }}
 {{- $plugins := list (dict "type" "cost-scorer") }}
 {{- with $epp.metricsDataSource }}
 {{- $plugins = append $plugins (dict "type" "metrics-data-source" "parameters" .) }}

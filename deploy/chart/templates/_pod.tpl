@@ -13,7 +13,11 @@
   "termination-grace-period" (printf "%ds" (int $epp.terminationGracePeriodSeconds))
   "metrics-endpoint-auth" .Values.router.monitoring.prometheus.auth.enabled
   "zap-encoder" "json" }}
-{{- if include "convoy.pool" . }}
+{{- if include "convoy.poolSelector" . }}
+{{- $_ := set $set "pool-selector" (include "convoy.poolSelector" .) }}
+{{- $_ := set $set "pool-group" $pool.group }}
+{{- $_ := set $set "watch-config-file" true }}
+{{- else if include "convoy.pool" . }}
 {{- $_ := set $set "pool-name" (include "convoy.pool" .) }}
 {{- $_ := set $set "pool-group" $pool.group }}
 {{- else }}
@@ -60,7 +64,7 @@ metadata:
     {{- with $epp.podLabels }}{{ toYaml . | nindent 4 }}{{ end }}
   annotations:
     kubectl.kubernetes.io/default-container: epp
-    {{- if $files }}
+    {{- if and $files (not (include "convoy.poolSelector" .)) }}
     # Pods start anew with another configuration. Other files beside it, such as a list of endpoints, are watched.
     convoy/configuration: {{ get $files $epp.pluginsConfigFile | sha256sum | trunc 16 | quote }}
     {{- end }}

@@ -21,3 +21,14 @@ metadata:
   labels: {{- include "convoy.labels" . | nindent 4 }}
 data: {{- toYaml $files | nindent 2 }}
 {{- end }}
+{{- range include "convoy.pools" . | fromJsonArray }}
+{{- if .pluginsConfig }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .service }}
+  labels: {{- include "convoy.labels" $ | nindent 4 }}
+data: {{- dict "epp.yaml" (toYaml .pluginsConfig) | toYaml | nindent 2 }}
+{{- end }}
+{{- end }}

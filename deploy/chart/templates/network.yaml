@@ -15,6 +15,24 @@ spec:
   - {name: grpc-ext-proc, port: {{ .Values.router.epp.extProcPort }}, targetPort: grpc, appProtocol: kubernetes.io/h2c}
   - {name: http-metrics, port: 9090, targetPort: metrics}
   {{- with .Values.router.extraServicePorts }}{{ toYaml . | nindent 2 }}{{ end }}
+{{- if .Values.pools }}
+{{- range include "convoy.pools" . | fromJsonArray }}
+---
+# The picker knows a request's pool by the Service that the gateway called.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .service }}
+  labels: {{- include "convoy.labels" $ | nindent 4 }}
+  {{- with $.Values.router.epp.service.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  selector: {{- include "convoy.selector" $ | nindent 4 }}
+  ports:
+  - {name: grpc-ext-proc, port: {{ $.Values.router.epp.extProcPort }}, targetPort: grpc, appProtocol: kubernetes.io/h2c}
+{{- end }}
+{{- end }}
 ---
 # Replicas have to find each other before they are ready; gateways must not, so this is a Service of its own.
 apiVersion: v1

@@ -1,5 +1,6 @@
-{{- /* What the gateway has to know beyond the pool. */ -}}
+{{- /* What the gateway has to know beyond the pools. */ -}}
 {{- $name := include "convoy.name" . }}
+{{- $pools := include "convoy.pools" . | fromJsonArray }}
 {{- $several := lt 1 (int (include "convoy.replicas" .)) }}
 {{- if eq .Values.provider.name "istio" }}
 {{- $policy := dict "tls" (dict "mode" "SIMPLE" "insecureSkipVerify" true) }}
@@ -11,22 +12,35 @@
 {{- $keepalive := dict "http2KeepAlive" (dict "interval" "250ms" "timeout" "1s") }}
 {{- $policy = mergeOverwrite $policy (dict "connectionPool" (dict "http" $keepalive)) }}
 {{- end }}
+{{- $policy = mergeOverwrite $policy .Values.provider.istio.destinationRule.trafficPolicy }}
+{{- $hosts := dict }}
+{{- range $pools }}
+{{- $_ := set $hosts .service .service }}
+{{- end }}
+{{- $_ := set $hosts $name (.Values.provider.istio.destinationRule.host | default $name) }}
+{{- range $service, $host := $hosts }}
+---
 apiVersion: networking.istio.io/v1
 kind: DestinationRule
 metadata:
-  name: {{ $name }}
-  labels: {{- include "convoy.labels" . | nindent 4 }}
+  name: {{ $service }}
+  labels: {{- include "convoy.labels" $ | nindent 4 }}
 spec:
-  host: {{ .Values.provider.istio.destinationRule.host | default $name }}
-  trafficPolicy: {{- mergeOverwrite $policy .Values.provider.istio.destinationRule.trafficPolicy | toYaml | nindent 4 }}
+  host: {{ $host }}
+  trafficPolicy: {{- toYaml $policy | nindent 4 }}
+{{- end }}
 {{- else if eq .Values.provider.name "gke" }}
-{{- $target := dict "group" .Values.router.inferencePool.group "kind" "InferencePool" "name" (include "convoy.pool" .) }}
+{{- range $pools }}
+{{- /* One of many pools that somebody else made has its policies already, and GKE takes one of each kind. */}}
+{{- if or .create (not $.Values.pools) }}
+{{- $target := dict "group" $.Values.router.inferencePool.group "kind" "InferencePool" "name" .name }}
+---
 # The load balancer asks the model servers themselves, beside the picker.
 apiVersion: networking.gke.io/v1
 kind: HealthCheckPolicy
 metadata:
-  name: {{ $name }}
-  labels: {{- include "convoy.labels" . | nindent 4 }}
+  name: {{ .service }}
+  labels: {{- include "convoy.labels" $ | nindent 4 }}
 spec:
   targetRef: {{ toJson $target }}
   default:
@@ -34,16 +48,18 @@ spec:
     checkIntervalSec: 2
     config:
       type: HTTP
-      httpHealthCheck: {requestPath: /health, port: {{ (first .Values.router.modelServers.targetPorts).number }}}
+      httpHealthCheck: {requestPath: /health, port: {{ (first .targetPorts).number }}}
 ---
 apiVersion: networking.gke.io/v1
 kind: GCPBackendPolicy
 metadata:
-  name: {{ $name }}
-  labels: {{- include "convoy.labels" . | nindent 4 }}
+  name: {{ .service }}
+  labels: {{- include "convoy.labels" $ | nindent 4 }}
 spec:
   targetRef: {{ toJson $target }}
   default:
     timeoutSec: 300                   # an answer takes as long as its tokens do; the default of 30 s cuts it
     logging: {enabled: true}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -18,7 +18,13 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch]
-{{- if include "convoy.pool" . }}
+{{- if include "convoy.poolSelector" . }}
+# The configurations that pools name in their annotation convoy/config-map.
+- apiGroups: [""]
+  resources: [configmaps]
+  verbs: [list, watch]
+{{- end }}
+{{- if or (include "convoy.pool" .) (include "convoy.poolSelector" .) }}
 - apiGroups: [{{ .Values.router.inferencePool.group }}]
   resources: [inferencepools]
   verbs: [get, list, watch]
