@@ -10,6 +10,9 @@ const TENANTS_SHOWN = 20;
 /** More endpoints than this are drawn as a map, and listed when asked for. */
 const ENDPOINTS_SHOWN = 12;
 
+/** The one of several pools that the page's address names, as in `/?pool=NAME`. */
+const POOL = new URLSearchParams(location.search).get("pool");
+
 const $ = (id) => document.getElementById(id);
 
 /** Makes an element: `make("td.number", "5")`. */
@@ -20,6 +23,15 @@ function make(kind, ...children) {
   element.append(...children.filter((child) => child !== null));
   return element;
 }
+
+function link(address, text) {
+  const element = make("a", text);
+  element.href = address;
+  return element;
+}
+
+/** `path`, asked about one pool if there is one. */
+const ofPool = (pool, path) => (pool ? `${path}${path.includes("?") ? "&" : "?"}pool=${encodeURIComponent(pool)}` : path);
 
 const known = (value) => (value === null || value === undefined ? "–" : String(value));
 const percent = (share) => (share === null ? "–" : `${Math.round(share * 100)}%`);
@@ -76,7 +88,8 @@ function fill(table, columns, rows, isOff = () => false) {
 function showStatus(s) {
   for (const endpoint of s.endpoints) names.set(endpoint.address, endpoint.name);
   document.title = `${s.replica} – Convoy`;
-  $("where").replaceChildren(s.pool || "Convoy", make("span", `seen by ${s.replica}`));
+  const where = POOL ? [link("./", "All pools"), ` / ${POOL}`] : [s.pools ? "All pools" : s.pool || "Convoy"];
+  $("where").replaceChildren(...where, make("span", `seen by ${s.replica}`));
   const [text, severity] = verdict(s);
   $("verdict").textContent = text;
   $("verdict").className = severity;
@@ -91,14 +104,54 @@ function showStatus(s) {
   $("attention").replaceChildren(...s.problems.map(problem), ...problemsOfOthers(s).map((what) => make("li", named(what))));
   $("attention").hidden = !$("attention").hasChildNodes();
   showReplicas(s);
-  showEndpoints(s.endpoints, s.traffic);
+  document.body.classList.toggle("all", Boolean(s.pools));
+  if (s.pools) {
+    showPools(s.pools);
+    showBounds(s.bounds);
+  } else {
+    showEndpoints(s.endpoints, s.traffic);
+  }
+}
+
+/** Lists the pools, those with problems first. */
+function showPools(pools) {
+  const serving = pools.filter((pool) => pool.endpoints_ready > 0).length;
+  $("pools-count").textContent = `${serving} of ${pools.length} have ready endpoints`;
+  const columns = [
+    ["name", "", (pool) => make("span", link(ofPool(pool.name, "./"), pool.name), make("span.mono", pool.service))],
+    ["ready", ".number", (pool) => `${pool.endpoints_ready} of ${pool.endpoints}`],
+    ["waiting", ".number", (pool) => count(pool.waiting)],
+    ["requests in 20 s", ".number", ({ traffic }) => count(traffic.requests)],
+    ["errors", ".number", ({ traffic }) => count(traffic.errors)],
+    ["first token", ".number", ({ traffic }) => span(traffic.first_token_ms)],
+    ["cached", ".number", ({ traffic }) => percent(traffic.cached)],
+    ["problems", "", ({ kinds }) => (kinds.length ? make("b.bad", [...new Set(kinds)].join(", ")) : "–")],
+  ];
+  const isTroubled = (pool) => pool.kinds.length > 0;
+  const ordered = [...pools].sort((a, b) => isTroubled(b) - isTroubled(a));
+  fill($("pools"), columns, ordered, (pool) => pool.endpoints_ready === 0);
+}
+
+function showBounds(bounds) {
+  const amount = ({ name }, value) => (value === null ? "–" : name.endsWith("bytes") ? size(value) : count(value));
+  const share = ({ used, max }) => (max ? used / max : null);
+  const columns = [
+    ["what", "", ({ name }) => name.replace(/ bytes$/, "")],
+    ["full", "", (bound) => gauge(share(bound), share(bound) > 0.9 ? 2 : 0)],
+    ["used", ".number", (bound) => amount(bound, bound.used)],
+    ["limit", ".number", (bound) => amount(bound, bound.max)],
+    ["flag", "", ({ flag }) => known(flag)],
+  ];
+  fill($("bounds"), columns, bounds);
 }
 
 /** Problems that only other replicas see. */
 function problemsOfOthers(s) {
   const isOwn = (what, kind) => s.problems.some((own) => own.kind === kind || [own.what, ...own.consequences].includes(what));
+  // Replicas report on all their pools, whichever was asked for.
+  const isShown = (what) => !POOL || (/^pool (\S+): /.exec(what)?.[1] ?? POOL) === POOL;
   return s.members.flatMap(({ replica, attention, kinds }) =>
-    attention.filter((what, at) => !isOwn(what, kinds[at])).map((what) => `${replica} says: ${what}`),
+    attention.filter((what, at) => isShown(what) && !isOwn(what, kinds[at])).map((what) => `${replica} says: ${what}`),
   );
 }
 
@@ -264,7 +317,8 @@ function reasons(pick, scorers) {
   fill(table, columns, pick.candidates);
   const others = pick.candidates_total - pick.candidates.length;
   const about =
-    `${pick.model || "No model"}, ${pick.prompt_blocks} blocks of ${pick.block_tokens} tokens, decided by ${pick.replica} in ${pick.took_us} µs` +
+    `${pick.model || "No model"}${pick.pool ? ` in the pool ${pick.pool}` : ""}, ` +
+    `${pick.prompt_blocks} blocks of ${pick.block_tokens} tokens, decided by ${pick.replica} in ${pick.took_us} µs` +
     (0 < others && pick.candidates.length ? `; ${others} more scored less` : "") +
     (pick.set_aside ? `; ${pick.set_aside} set aside, since they fail, sleep or are new` : "") +
     (pick.filtered_out ? `; filters left out ${pick.filtered_out}` : "") +
@@ -347,7 +401,7 @@ function showHistory(moments) {
 }
 
 async function ask(path) {
-  const answer = await fetch(path, { cache: "no-store" });
+  const answer = await fetch(ofPool(POOL, path), { cache: "no-store" });
   if (!answer.ok) throw new Error(`${path}: ${answer.status}`);
   return answer.json();
 }
@@ -367,7 +421,7 @@ async function showFound() {
 
 /** The picks that were made for a request, opened. They are drawn once, so each tells the time of day and no age. */
 async function picksOf(requestId) {
-  const answer = await fetch(`v1/picks/${encodeURIComponent(requestId)}`);
+  const answer = await fetch(ofPool(POOL, `v1/picks/${encodeURIComponent(requestId)}`));
   const report = await answer.json();
   if (!answer.ok) throw new Error(report.error);
   return report.picks.map((pick) => {
@@ -384,12 +438,14 @@ async function picksOf(requestId) {
 async function look() {
   if (!document.hidden) {
     try {
-      const paths = ["v1/status", `v1/picks?limit=${PICKS_SHOWN}`, "v1/history"];
-      const [status, picks, history] = await Promise.all(paths.map(ask));
+      const status = await ask("v1/status");
       showStatus(status);
-      showQueue(status.queue ? await ask("v1/queue") : null, status.queue?.priorities);
-      showPicks(picks);
-      showHistory(history);
+      if (!status.pools) {
+        const [picks, history] = await Promise.all([`v1/picks?limit=${PICKS_SHOWN}`, "v1/history"].map(ask));
+        showQueue(status.queue ? await ask("v1/queue") : null, status.queue?.priorities);
+        showPicks(picks);
+        showHistory(history);
+      }
     } catch (error) {
       $("verdict").textContent = "No answer";
       $("verdict").className = "bad";
