@@ -181,16 +181,16 @@ mod tests {
         };
         running.spawn(list(arguments));
         // A server that did not answer in time is asked again.
-        let listed = eventually("the models of both pools", Duration::from_secs(30), async || {
-            let names = |models: &PublishedModels| {
+        let of_own = eventually("the models of both pools", Duration::from_secs(30), async || {
+            let listed = |models: &PublishedModels| {
                 let page = String::from_utf8(models.load()?.to_vec()).ok()?;
-                let names =
+                let ids =
                     page.split(r#""id":""#).skip(1).filter_map(|model| model.split('"').next());
-                Some(names.collect::<Vec<_>>().join(" "))
+                Some(ids.collect::<Vec<_>>().join(" "))
             };
-            (names(&all)? == "law sim/llama sql").then(|| names(&own)).flatten()
+            (listed(&all)? == "law sim/llama sql").then(|| listed(&own)).flatten()
         });
-        assert_eq!(listed.await.unwrap(), "law sim/llama");
+        assert_eq!(of_own.await.unwrap(), "law sim/llama");
     }
 
     /// A pool of `members` whose `models-responder` has these `parameters`.

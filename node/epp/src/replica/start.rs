@@ -53,7 +53,7 @@ pub(super) async fn start(
     let _ = ring::default_provider().install_default();
     let (exported, traces) = settings.traces.as_ref().and_then(TraceExport::start).unzip();
     let span = tracing::info_span!("start", replica = %settings.cluster.name);
-    start_traced(settings, log, plugins, exported, traces).instrument(span).await
+    Box::pin(start_traced(settings, log, plugins, exported, traces).instrument(span)).await
 }
 
 async fn start_traced(

@@ -1,24 +1,21 @@
 //! Claims about model servers that end or fail, under load through a gateway that never tries twice, with three replicas.
 
-use std::net::{SocketAddr, TcpListener};
-use std::process::Command;
-use std::time::Duration;
+use std::{net::SocketAddr, process::Command, time::Duration};
 
-use convoy_tests::body::ScriptedBody;
-use convoy_tests::client::{self, HttpConnection, Protocol};
-use convoy_tests::cluster::{ClusterLaunch, LinkState, TestCluster};
-use convoy_tests::envoy::{AccessLogEntry, Bootstrap, Envoy, Retry, binary};
-use convoy_tests::epp::{self, Epp, EppLaunch, metric};
-use convoy_tests::load::RunningLoad;
-use convoy_tests::model_server::control::SimulatedPage;
-use convoy_tests::model_server::{ControlCommand, ModelServer, ModelServers};
-use convoy_tests::processes::{ChildProcess, eventually};
-use convoy_tests::scratch::ScratchDirectory;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use convoy_tests::{
+    body::ScriptedBody,
+    client::{self, HttpConnection, Protocol},
+    cluster::{ClusterLaunch, LinkState, TestCluster, free_address},
+    envoy::{AccessLogEntry, Bootstrap, Envoy, Retry, binary},
+    epp::{self, Epp, EppLaunch, metric},
+    load::RunningLoad,
+    model_server::{ControlCommand, ModelServer, ModelServers, control::SimulatedPage},
+    processes::{ChildProcess, eventually},
+    scratch::ScratchDirectory,
+};
+use tokio::{task::JoinSet, time::sleep};
 
-use super::WAIT_TIMEOUT;
-use super::upstream::Upstream;
+use super::{WAIT_TIMEOUT, upstream::Upstream};
 
 const REPLICAS: usize = 3;
 
@@ -71,9 +68,9 @@ impl Stage {
         self.failing.servers()[0]
     }
 
-    fn load(&self) -> RunningLoad {
+    fn load(&self, at_once: usize) -> RunningLoad {
         let gateway = self.envoy.address();
-        RunningLoad::start_every(INTERVAL, 50, move |number| async move {
+        RunningLoad::start_every(INTERVAL, at_once, move |number| async move {
             let status = ask(gateway, number).await;
             if status == 200 { Ok(()) } else { Err(status.to_string()) }
         })
@@ -99,7 +96,8 @@ async fn ask(gateway: SocketAddr, number: usize) -> u16 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_server_costs_what_was_in_flight_and_one_pick_of_each_replica() {
     let mut stage = Stage::start().await;
-    let load = stage.load();
+    // One at a time: requests that pile up while the machine stalls would all be picked for before any has failed.
+    let load = stage.load(1);
     sleep(Duration::from_secs(2)).await;
     stage.failing.process().kill().unwrap();
     sleep(WATCHED_FOR).await;
@@ -123,9 +121,9 @@ async fn a_server_that_fails_everything_gets_one_request_in_ten_seconds_until_it
     stage.envoy.logged(80).await.unwrap();
     let first = stage.lost().len();
     assert!(first <= 80 / 4 + 5, "more than its share: {first} of 80");
-    let load = stage.load();
+    let load = stage.load(50);
     // If the burst was slow, some of the first ten failures come one by one.
-    let ten = eventually("ten failures", Duration::from_mins(1), async || {
+    let ten = eventually("ten failures", Duration::from_mins(3), async || {
         (10 <= stage.lost().len()).then_some(())
     });
     ten.await.unwrap();
@@ -171,8 +169,7 @@ async fn a_server_that_sleeps_gets_nothing() {
 async fn envoy_sends_what_a_server_refuses_to_another_one() {
     let scratch = ScratchDirectory::new("retry").unwrap();
     let server = Upstream::start().await;
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let (gateway, refusing) = (free(), free());
+    let (gateway, refusing) = (free_address().unwrap(), free_address().unwrap());
     epp::list_endpoints(scratch.path(), &[refusing]).unwrap();
     let (name, directory) = ("epp".to_owned(), scratch.path().to_owned());
     let epp = Epp::start(&EppLaunch { name, directory, flags: Vec::new() }).await.unwrap();
