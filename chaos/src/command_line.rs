@@ -55,13 +55,16 @@ Usage: cargo chaos COMMAND
 
   traffic TRACE [--config-file FILE]... [--speed X] [--replicas N] [--servers N]
           [--cache-blocks N] [--claimed-blocks N] [--requests N] [--deadline TIME] [--seed S]
-          [--attention] [--burst] [--pages-every TIME]
+          [--attention] [--burst] [--pages-every TIME] [--hints-only | --log-only]
+          [--restarts | --partition]
       Replays recorded requests in simulated time, X times faster than they came, and compares
       how the built-in configuration and others route them. Servers can claim more cache blocks
       than they have. With a deadline, such as 5s, clients give up that have no token by then.
       With --attention servers take longer for the later tokens of long prompts, as GPUs do.
-      Metrics pages are read every 200 ms, or as given.
+      Metrics pages are read every 500 ms, or as given.
       With --burst one minute's requests come within six seconds, and first tokens are theirs.
+      Replicas can be left one of their two ways to tell each other of prompts. After a third of
+      the requests they can be restarted in turn, or one can be cut off for another third.
 
   live TRACE --picker IP:PORT... --server IP:PORT... [--speed X] [--requests N] [--model NAME]
       Replays recorded requests in real time through an Envoy of its own, to pickers (without

@@ -6,7 +6,7 @@ use convoy_eppctl::bench::RecordedTraffic;
 use lexopt::{Arg, Parser};
 
 use super::{fail, percentiles, positive, print, read_text, whole_number};
-use crate::simulation::{TrafficReport, TrafficSettings, replay};
+use crate::simulation::{Disturbance, Road, TrafficReport, TrafficSettings, replay};
 
 /// The parsed command line.
 struct TrafficArguments {
@@ -37,6 +37,8 @@ fn read(mut parser: Parser) -> Result<TrafficArguments, lexopt::Error> {
         deadline: None,
         configuration: None,
         seed: 0,
+        only: None,
+        disturbance: None,
     };
     let (mut trace, mut configurations, mut requests_max) = (None, Vec::new(), usize::MAX);
     while let Some(argument) = parser.next()? {
@@ -53,6 +55,10 @@ fn read(mut parser: Parser) -> Result<TrafficArguments, lexopt::Error> {
             }
             Arg::Long("speed") => settings.speed = super::speed(&mut parser)?,
             Arg::Long("attention") => settings.attention = true,
+            Arg::Long("hints-only") => settings.only = Some(Road::Hints),
+            Arg::Long("log-only") => settings.only = Some(Road::Log),
+            Arg::Long("restarts") => settings.disturbance = Some(Disturbance::Restarts),
+            Arg::Long("partition") => settings.disturbance = Some(Disturbance::Partition),
             Arg::Long("burst") => settings.burst = true,
             Arg::Long("pages-every") => {
                 settings.pages_every = parser.value()?.to_string_lossy().into_owned();

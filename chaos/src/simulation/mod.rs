@@ -11,7 +11,7 @@ pub use seeds::{SeedReport, run_all};
 
 mod recorded;
 
-pub use recorded::{TrafficReport, TrafficSettings, replay};
+pub use recorded::{Disturbance, Road, TrafficReport, TrafficSettings, replay};
 
 mod recovery;
 

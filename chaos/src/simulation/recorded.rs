@@ -7,16 +7,17 @@ mod client;
 
 mod servers;
 
-use std::{collections::VecDeque, fs, io, sync::Arc, thread, time::Duration};
+use std::{cell::RefCell, collections::VecDeque, fs, io, sync::Arc, thread, time::Duration};
 
 use convoy_epp::pool::SOURCES;
 use convoy_eppctl::bench::{RecordedRequest, RecordedTraffic};
 use convoy_picking::config::{self, ConfigSource, Overrides};
 use convoy_plugins::PLUGINS;
-use convoy_simulation::{Disks, SimulatedNetwork};
+use convoy_serving::extproc::PoolService;
+use convoy_simulation::{Disks, SimulatedNetwork, address};
 use convoy_system::clock;
 use convoy_tests::model_server::settings::{EngineSettings, EngineTiming};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use self::{
     client::{ClientContext, DelayedRequest, SentRequest, StreamedRequest},
@@ -65,6 +66,25 @@ pub struct TrafficSettings {
     /// An `EndpointPickerConfig`; `None`: the built-in one.
     pub configuration: Option<String>,
     pub seed: u64,
+    /// The only road by which replicas learn of each other's prompts; `None`: both.
+    pub only: Option<Road>,
+    pub disturbance: Option<Disturbance>,
+}
+
+/// How a replica learns where another has sent a prompt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Road {
+    Hints,
+    Log,
+}
+
+/// What happens to the replicas once a third of the requests has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    /// Each is restarted, one after the other.
+    Restarts,
+    /// One is cut off from the others for the second third.
+    Partition,
 }
 
 /// How the requests were served.
@@ -160,28 +180,79 @@ async fn serve(traffic: &RecordedTraffic, settings: &TrafficSettings) -> io::Res
         bug: None,
         releases: ROLLED_OUT,
     };
-    let mut contexts = Vec::new();
+    if settings.only == Some(Road::Log) {
+        around.peers.lose_hints();
+    }
     let mut replicas = Vec::new();
     for number in 0..settings.replicas {
         let pool = PoolList::new(servers.listed());
         let mut replica = SimulatedReplica::new(number, directory.path(), pool);
         replica.start(&around).await;
-        contexts.extend(replica.running.as_ref().map(|one| ClientContext::new(&one.service)));
         replicas.push(replica);
     }
-    let until = Instant::now() + START_TIMEOUT;
-    while !replicas.iter().all(|replica| replica.knows_loads(settings.servers.into(), LOAD_AGE_MAX))
-    {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        if until < Instant::now() {
-            return Err(io::Error::other("the replicas did not form a cluster"));
-        }
+    let serving = ServingReplicas::default();
+    for replica in &replicas {
+        let service = ready(replica, settings).await?;
+        serving.borrow_mut().push(Some(service));
     }
-    let play = TrafficPlay::new(contexts, servers, settings.deadline);
+    let play = TrafficPlay::new(&serving, servers, settings.deadline);
     let arrivals = ArrivalTimes::new(traffic, settings);
-    let mut report = play.run(traffic, &arrivals).await?;
+    let third = traffic.requests().last().map(|last| arrivals.of(last) / 3).unwrap_or_default();
+    let disturbed = disturb(&mut replicas, &serving, &around, settings, third);
+    let (report, disturbed) = tokio::join!(biased; play.run(traffic, &arrivals), disturbed);
+    let mut report = disturbed.and(report)?;
     report.reading /= f64::from(settings.servers);
     Ok(report)
+}
+
+/// By replica, what serves its requests; `None` while it gets none.
+type ServingReplicas = RefCell<Vec<Option<Arc<PoolService>>>>;
+
+/// Waits until `replica` can serve.
+async fn ready(
+    replica: &SimulatedReplica,
+    settings: &TrafficSettings,
+) -> io::Result<Arc<PoolService>> {
+    let until = Instant::now() + START_TIMEOUT;
+    while Instant::now() < until {
+        let knows_loads = replica.knows_loads(settings.servers.into(), LOAD_AGE_MAX);
+        if let Some(running) = replica.running.as_ref().filter(|_| knows_loads) {
+            if let (Some(Road::Hints), Some(prefixes)) = (settings.only, &running.service.prefixes)
+            {
+                prefixes.proposals.deliver_by(|_dropped| true);
+            }
+            return Ok(Arc::clone(&running.service));
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    Err(io::Error::other("the replicas did not form a cluster"))
+}
+
+/// Causes the disturbance of `settings`, if there is one. `third` is that of the time in which requests come.
+async fn disturb(
+    replicas: &mut [SimulatedReplica],
+    serving: &ServingReplicas,
+    around: &SimulatedMachines,
+    settings: &TrafficSettings,
+    third: Duration,
+) -> io::Result<()> {
+    let Some(disturbance) = settings.disturbance else { return Ok(()) };
+    sleep(third).await;
+    if disturbance == Disturbance::Partition {
+        around.network.put(&address(0), 1);
+        sleep(third).await;
+        around.network.heal();
+        return Ok(());
+    }
+    let set =
+        |number: usize, service| serving.borrow_mut().get_mut(number).map(|known| *known = service);
+    for (number, replica) in replicas.iter_mut().enumerate() {
+        set(number, None);
+        replica.stop(around).await;
+        replica.start(around).await;
+        set(number, Some(ready(replica, settings).await?));
+    }
+    Ok(())
 }
 
 /// When requests come.
@@ -221,7 +292,10 @@ impl ArrivalTimes {
 }
 
 /// Requests on their way.
-struct TrafficPlay {
+struct TrafficPlay<'a> {
+    serving: &'a ServingReplicas,
+    /// Every life of a replica that was sent a request.
+    lives: Vec<Arc<PoolService>>,
     contexts: Vec<ClientContext>,
     servers: BusyServers,
     waiting: Vec<DelayedRequest>,
@@ -231,10 +305,12 @@ struct TrafficPlay {
     report: TrafficReport,
 }
 
-impl TrafficPlay {
-    fn new(contexts: Vec<ClientContext>, servers: BusyServers, deadline: Option<Duration>) -> Self {
+impl<'a> TrafficPlay<'a> {
+    fn new(serving: &'a ServingReplicas, servers: BusyServers, deadline: Option<Duration>) -> Self {
         Self {
-            contexts,
+            serving,
+            lives: Vec::new(),
+            contexts: Vec::new(),
             servers,
             waiting: Vec::new(),
             deadlines: VecDeque::new(),
@@ -286,7 +362,14 @@ impl TrafficPlay {
         recorded: &RecordedRequest,
         prompt: String,
     ) -> io::Result<()> {
-        let replica = number % self.contexts.len().max(1);
+        let serving: Vec<_> = self.serving.borrow().iter().flatten().cloned().collect();
+        let Some(service) = serving.get(number % serving.len().max(1)) else { return Ok(()) };
+        let replica =
+            self.lives.iter().position(|life| Arc::ptr_eq(life, service)).unwrap_or_else(|| {
+                self.lives.push(Arc::clone(service));
+                self.contexts.push(ClientContext::new(service));
+                self.lives.len() - 1
+            });
         let Some(context) = self.contexts.get_mut(replica) else { return Ok(()) };
         self.report.requests += 1;
         self.report.tokens += (recorded.input_tokens + recorded.output_tokens) as u64;
