@@ -22,7 +22,7 @@ impl Candidates {
     /// Finds those of `view`, by loads that are at most `load_age_max` old.
     pub fn find(&mut self, view: &View, subset: Option<&Subset>, times: (Instant, Duration)) {
         self.find_serving(view, subset, times);
-        self.slow_down_new(view, times.0);
+        self.slow_down_new(view, times.0, times.1);
     }
 
     /// The same, but keeps new endpoints however much they have to read: replicas must agree on how
@@ -54,7 +54,7 @@ impl Candidates {
 
     /// Sets new endpoints aside while they have more to read than any other. They have nothing cached
     /// and few requests, so scorers of loads would send them every request until they catch up.
-    fn slow_down_new(&mut self, view: &View, now: Instant) {
+    fn slow_down_new(&mut self, view: &View, now: Instant, load_age_max: Duration) {
         let Self { usual, set_aside } = self;
         let member = |candidate: Candidate| view.members.get(candidate.0 as usize);
         let is_new = |member: &Member| member.endpoint.in_flight.health().is_new(now);
@@ -63,7 +63,13 @@ impl Candidates {
         }
         let unread = |member: &Member| member.endpoint.in_flight.under_way().prompt_tokens;
         let others = usual.iter().filter_map(|&candidate| member(candidate));
-        let most = others.filter(|member| !is_new(member)).map(unread).max();
+        // A silent endpoint seems to have nothing to read, and must not get the requests of one that speaks.
+        let is_known = |member: &Member| member.load(now, load_age_max).is_some();
+        let any_known = others.clone().any(is_known);
+        let most = others
+            .filter(|member| !is_new(member) && (is_known(member) || !any_known))
+            .map(unread)
+            .max();
         let has_room =
             |member: &Member| !is_new(member) || most.is_none_or(|most| unread(member) <= most);
         keep_if_any(usual, set_aside, |candidate| member(candidate).is_some_and(&has_room));
