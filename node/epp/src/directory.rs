@@ -144,7 +144,10 @@ impl PoolDirectory {
             None => self.appeared(listed, wanted, &common, before),
         };
         pool.service.policies.publish(listed.policies.clone());
-        pool.picker = listed.service.clone();
+        let before = std::mem::replace(&mut pool.picker, listed.service.clone());
+        if known.is_some() && before != pool.picker {
+            pool.former_picker = Some(before);
+        }
         pool.addresses = listed.endpoints.iter().map(|endpoint| endpoint.key.address).collect();
         Arc::new(pool)
     }
@@ -312,6 +315,7 @@ impl PoolMaker {
         ServedPool {
             service: self.configure(service, None, &mut configured_metrics),
             picker: PickerService::default(),
+            former_picker: None,
             addresses: BTreeSet::new(),
             configuration,
             metrics: Arc::new(metrics),

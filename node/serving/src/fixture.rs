@@ -96,6 +96,7 @@ pub fn served(service: PoolService) -> ServedPool {
     ServedPool {
         service: Arc::new(service),
         picker: PickerService::default(),
+        former_picker: None,
         addresses: [].into(),
         configuration,
         metrics: Arc::default(),

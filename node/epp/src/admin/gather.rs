@@ -132,7 +132,8 @@ impl Sources {
         let problems = found.entries;
         let attention = problems.iter().map(|problem| problem.what.clone()).collect();
         let mut status = StatusReport { attention, problems, pools: found.pools, ..status };
-        status.members = [member(&status)].into_iter().chain(inquiry.others.clone()).collect();
+        let others = inquiry.others.iter().map(|other| self.without_other_pools(other));
+        status.members = [member(&status)].into_iter().chain(others).collect();
         status.members.sort_by(|a, b| a.replica.cmp(&b.replica));
         status
     }

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use convoy_proto::admin::{PoolStatus, ProblemStatus};
+use convoy_proto::admin::{MemberStatus, PoolStatus, ProblemStatus};
 use convoy_serving::pools::ServedPool;
 
 use super::{
@@ -15,6 +15,9 @@ use super::{
 
 /// A call for no pool stays a problem for as long as a failed request does.
 const UNROUTED_AGE_MAX: Duration = Duration::from_secs(20);
+
+/// With its name, before the problems of one of several pools.
+const PREFIX: &str = "pool ";
 
 /// The problems of a replica and of its pools.
 #[derive(Debug)]
@@ -97,7 +100,7 @@ impl Sources {
             for entry in entries(problems.clone(), self.in_kubernetes) {
                 status.kinds.push(entry.kind.clone());
                 all.entries.push(ProblemStatus {
-                    what: format!("pool {}: {}", status.name, entry.what),
+                    what: format!("{PREFIX}{}: {}", status.name, entry.what),
                     ..entry
                 });
             }
@@ -106,6 +109,20 @@ impl Sources {
         }
         all.entries.sort_by_key(|entry| kinds::ALL.iter().position(|kind| kind.name == entry.kind));
         AllProblems { pools: Some(statuses), ..all }
+    }
+
+    /// What another replica reports of itself and of the pool that answers are about.
+    pub(super) fn without_other_pools(&self, other: &MemberStatus) -> MemberStatus {
+        let Some(name) = self.name() else { return other.clone() };
+        let own = format!("{PREFIX}{name}: ");
+        let (attention, kinds) = other
+            .attention
+            .iter()
+            .zip(&other.kinds)
+            .filter(|(what, _)| what.starts_with(&own) || !what.starts_with(PREFIX))
+            .map(|(what, kind)| (what.trim_start_matches(&own).to_owned(), kind.clone()))
+            .unzip();
+        MemberStatus { attention, kinds, ..other.clone() }
     }
 
     /// One of several pools, and the problems that are its own.

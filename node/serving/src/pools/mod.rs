@@ -31,6 +31,8 @@ pub struct ServedPool {
     pub service: Arc<PoolService>,
     /// What gateways call to reach it.
     pub picker: PickerService,
+    /// What they called before that. They go on for a while after a change.
+    pub former_picker: Option<PickerService>,
     /// Its endpoints, if it is one of several pools.
     pub addresses: BTreeSet<SocketAddr>,
     pub configuration: ConfigurationInForce,
@@ -71,7 +73,10 @@ impl Pools {
             return Some(0);
         }
         let called = CalledService::read(authority?)?;
-        self.served().iter().position(|pool| called.is(&pool.picker))
+        let pools = || self.served().iter();
+        let former =
+            || pools().position(|pool| pool.former_picker.iter().any(|former| called.is(former)));
+        pools().position(|pool| called.is(&pool.picker)).or_else(former)
     }
 
     /// The served pools with their Services, for whoever has named none of them.

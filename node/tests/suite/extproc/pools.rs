@@ -132,6 +132,16 @@ async fn pools_come_change_and_go_without_a_restart() {
 }
 
 #[tokio::test]
+async fn a_pool_that_names_another_service_is_served_at_both() {
+    let picker = serving(&[pool("chat", CHAT), pool("code", CODE)], &[]).await;
+    let mut moved = pool("chat", CHAT);
+    moved["service"] = "other-epp".into();
+    picker.relist(&json!({"pools": [moved, pool("code", CODE)]}));
+    answered(&gateway(&picker, "other").await, CHAT).await;
+    assert!(answer(&mut ask(&gateway(&picker, "chat").await)).await.contains(CHAT));
+}
+
+#[tokio::test]
 async fn each_pool_has_series_under_its_name_in_families_that_are_described_once() {
     let picker =
         serving(&[queueing(pool("chat", CHAT), 9), queueing(pool("code", CODE), 9)], &[]).await;
