@@ -157,7 +157,7 @@ fn table(kind: &str, names: &[(&str, Option<&str>)], find: impl Fn(&str) -> Foun
 fn every_name_of_llm_d_router_is_here_or_has_a_reason() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut code = String::new();
-    for package in ["epp", "picking", "plugins"] {
+    for package in ["epp", "picking", "plugins", "replication", "serving"] {
         sources(&node.join(package).join("src"), &mut code);
     }
     sources(&node.join("../proto/src"), &mut code);

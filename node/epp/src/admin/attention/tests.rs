@@ -85,7 +85,7 @@ fn with_replicas(status: &mut StatusReport, declared: u16, replicas: &[ReplicaSt
     status.cluster.replicas = replicas.to_vec();
 }
 
-const POOL: [Row; 13] = [
+const POOL: [Row; 15] = [
     (
         |s, _| s.ready = false,
         &kinds::NOT_READY,
@@ -151,6 +151,16 @@ const POOL: [Row; 13] = [
         |_, facts| facts.objectives.push(("chat".to_owned(), "urgent".to_owned())),
         &kinds::OBJECTIVE_UNKNOWN,
         "modelObjectives gives chat the objective urgent, which does not exist",
+    ),
+    (
+        |_, facts| facts.unreachable = Some("there are no pools".into()),
+        &kinds::POOL_UNREACHABLE,
+        "there are no pools",
+    ),
+    (
+        |_, facts| facts.configuration_refused = Some("epp.yaml is empty".into()),
+        &kinds::CONFIGURATION_REFUSED,
+        "the configuration is refused: epp.yaml is empty",
     ),
     (
         |_, facts| facts.merged = 7,

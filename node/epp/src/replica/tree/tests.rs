@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::pool::file::FileSource;
+use crate::pool::{PoolGauges, file::FileSource};
 
 /// A model server whose metrics report a queue.
 struct Server {
@@ -136,6 +136,12 @@ impl Fixture {
         let mut registry = Registry::default();
         let tree =
             start(settings(&path), PublishedView::new(), Vec::new(), &mut registry).await.unwrap();
+        let (view, load_age_max) = (tree.view().clone(), settings(&path).load_age_max);
+        registry.register_collector(Box::new(PoolGauges {
+            view,
+            pool: "pool".into(),
+            load_age_max,
+        }));
         Self { tree, registry, path, _directory: directory }
     }
 
