@@ -13,8 +13,8 @@ use serde_json::Value;
 use tonic::transport::Endpoint;
 
 pub use configuration::{
-    AddedFilter, BLOCK, list_endpoints, list_stored_endpoints, unlist_endpoint,
-    write_filtering_configuration,
+    AddedFilter, BLOCK, PoolListing, list_endpoints, list_pools, list_stored_endpoints,
+    unlist_endpoint, write_filtering_configuration,
 };
 
 use crate::body::ScriptedBody;

@@ -3,13 +3,14 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use convoy_tests::demo::{self, DemoError, FinishedDemo, Screen};
+use convoy_tests::demo::{self, DemoError, Screen};
 use tokio::signal::unix::{SignalKind, signal};
 
 const HELP: &str = "\
 cargo demo: chat requests travel client -> Envoy -> epp -> model server and back
 
   --once       show it, then end; the exit code says whether all went well
+  --pools      another demo: the same three pickers serve several pools
   --seed N     other conversations (1)
   --help       this text
 
@@ -18,6 +19,7 @@ Without --once everything stays up for requests of your own until Ctrl-C.";
 /// The arguments.
 struct DemoInvocation {
     once: bool,
+    pools: bool,
     seed: u64,
 }
 
@@ -51,16 +53,23 @@ async fn run(invocation: &DemoInvocation) -> Result<ExitCode, DemoError> {
         }
     };
     tokio::pin!(stopped);
-    let FinishedDemo { environment, problems } = tokio::select! {
-        shown = demo::show(&mut screen, invocation.seed) => shown?,
+    let showing = async {
+        if invocation.pools {
+            demo::show_pools(&mut screen).await
+        } else {
+            demo::show(&mut screen, invocation.seed).await
+        }
+    };
+    let finished = tokio::select! {
+        shown = showing => shown?,
         () = &mut stopped => return Ok(ExitCode::from(130)),
     };
-    let code = if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    let code = if finished.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if invocation.once {
         return Ok(code);
     }
-    for line in demo::next_steps(&environment) {
-        screen.line(&line)?;
+    for line in &finished.next_steps {
+        screen.line(line)?;
     }
     stopped.await;
     Ok(code)
@@ -68,10 +77,11 @@ async fn run(invocation: &DemoInvocation) -> Result<ExitCode, DemoError> {
 
 /// Reads the arguments; `None` for `--help`.
 fn read(mut arguments: impl Iterator<Item = String>) -> Result<Option<DemoInvocation>, String> {
-    let mut invocation = DemoInvocation { once: false, seed: 1 };
+    let mut invocation = DemoInvocation { once: false, pools: false, seed: 1 };
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--once" => invocation.once = true,
+            "--pools" => invocation.pools = true,
             "--help" | "-h" => return Ok(None),
             "--seed" => {
                 let value = arguments.next().ok_or("--seed needs a number")?;

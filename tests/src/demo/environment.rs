@@ -15,7 +15,7 @@ use crate::{binaries, epp};
 const SERVERS: usize = 4;
 
 /// The number of pickers.
-const PICKERS: usize = 3;
+pub(super) const PICKERS: usize = 3;
 
 /// The simulated model.
 pub(super) const MODEL: &str = "sim/llama";
@@ -36,19 +36,16 @@ const PICKER_FLAGS: [&str; 2] = ["--emit-endpoint-scores", "--response-observati
 
 /// The running processes. Dropping this ends them, the Envoys first.
 #[derive(Debug)]
-pub struct DemoEnvironment {
+pub(super) struct DemoEnvironment {
     /// The Envoy that routes by round robin.
-    pub round_robin: Envoy,
-    pub deployment: Deployment,
+    pub(super) round_robin: Envoy,
+    pub(super) deployment: Deployment,
 }
 
 impl DemoEnvironment {
     /// Starts all processes, and announces each step that takes time.
     pub(super) async fn start(screen: &mut Screen<impl Write>) -> Result<Self, DemoError> {
-        screen.note("building the pickers and the model servers ...")?;
-        binaries::epp().map_err(|error| DeploymentError::from(ProcessStartError::Build(error)))?;
-        screen.note("looking for Envoy (37 MB, the first time) ...")?;
-        envoy::binary().map_err(|error| DeploymentError::from(EnvoyError::Fetch(error)))?;
+        prepare(screen)?;
         screen.note("starting Envoy, three pickers and four model servers ...")?;
         Ok(Self::start_processes().await?)
     }
@@ -105,4 +102,27 @@ impl DemoEnvironment {
             format!("  {}", servers.join(", ")),
         ]
     }
+}
+
+/// Builds and fetches the programs.
+pub(super) fn prepare(screen: &mut Screen<impl Write>) -> Result<(), DemoError> {
+    screen.note("building the pickers and the model servers ...")?;
+    binaries::epp().map_err(|error| DeploymentError::from(ProcessStartError::Build(error)))?;
+    screen.note("looking for Envoy (37 MB, the first time) ...")?;
+    envoy::binary().map_err(|error| DeploymentError::from(EnvoyError::Fetch(error)))?;
+    Ok(())
+}
+
+/// The body of a request for users to try.
+pub(super) fn question() -> String {
+    let messages = r#"[{"role": "user", "content": "Which server are you?"}]"#;
+    format!(r#"{{"model": "{MODEL}", "max_tokens": 16, "messages": {messages}}}"#)
+}
+
+/// The command that sends [`question`] to `gateway`.
+pub(super) fn curl(gateway: &Envoy) -> String {
+    let (address, body) = (gateway.address(), question());
+    format!(
+        "  curl -i http://{address}/v1/chat/completions -H 'content-type: application/json' -d '{body}'"
+    )
 }

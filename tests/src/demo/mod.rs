@@ -1,10 +1,11 @@
 //! The demo: chats through Envoy and three pickers that share one index, of which one is killed half-way. Then the same
-//! chats with an index per picker, and with round robin.
+//! chats with an index per picker, and with round robin. Another demo shows the same pickers with several pools.
 
 mod comparison;
 mod environment;
 mod failover;
 mod outcome;
+mod pools;
 mod reason;
 mod run;
 mod screen;
@@ -13,12 +14,13 @@ mod traffic;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-pub use environment::DemoEnvironment;
+pub use pools::show_pools;
 pub use screen::Screen;
 
 use crate::deployment::{Deployment, DeploymentError};
+use crate::envoy::Envoy;
 use comparison::Comparison;
-use environment::MODEL;
+use environment::DemoEnvironment;
 use run::{Detail, RunParts, run};
 
 /// Why the demo failed.
@@ -33,7 +35,10 @@ pub enum DemoError {
 /// A finished demo whose processes are still running.
 #[derive(Debug)]
 pub struct FinishedDemo {
-    pub environment: DemoEnvironment,
+    _round_robin: Option<Envoy>,
+    _deployment: Deployment,
+    /// What the user can do with the processes.
+    pub next_steps: Vec<String>,
     /// What went wrong, if anything.
     pub problems: Vec<String>,
 }
@@ -87,7 +92,14 @@ pub async fn show<W: Write>(screen: &mut Screen<W>, seed: u64) -> Result<Finishe
     for problem in &problems {
         screen.line(&screen.error_text(problem))?;
     }
-    Ok(FinishedDemo { environment, problems })
+    let next_steps = next_steps(&environment);
+    let DemoEnvironment { round_robin, deployment } = environment;
+    Ok(FinishedDemo {
+        _round_robin: Some(round_robin),
+        _deployment: deployment,
+        next_steps,
+        problems,
+    })
 }
 
 /// Explains the scores, with the weights of [`Epp`]'s configuration.
@@ -108,13 +120,8 @@ fn gateway_problems(environment: &DemoEnvironment) -> Result<BTreeSet<String>, D
 }
 
 /// What the user can do with the processes that are still running.
-pub fn next_steps(environment: &DemoEnvironment) -> Vec<String> {
-    let address = environment.deployment.gateway.address();
-    let ask = format!(
-        "  curl -i http://{address}/v1/chat/completions -H 'content-type: application/json' -d \
-         '{{\"model\": \"{MODEL}\", \"max_tokens\": 16, \"messages\": [{{\"role\": \"user\", \
-         \"content\": \"Which server are you?\"}}]}}'"
-    );
+fn next_steps(environment: &DemoEnvironment) -> Vec<String> {
+    let ask = environment::curl(&environment.deployment.gateway);
     let dashboards =
         environment.deployment.cluster.running().filter_map(|(_, replica)| replica.ports().admin);
     let dashboards: Vec<_> = dashboards.map(|admin| format!("http://{admin}/")).collect();

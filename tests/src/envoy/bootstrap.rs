@@ -17,6 +17,9 @@ pub const PICKER_CLUSTER: &str = "outbound|9002||epp.ns.svc.cluster.local";
 /// The cluster of model servers, by the name Istio gives it.
 pub const MODEL_SERVER_CLUSTER: &str = "outbound|54321||pool-ip-01234567.ns.svc.cluster.local";
 
+/// The request header that selects a [`PoolRoute`].
+pub const POOL_HEADER: &str = "x-pool";
+
 /// The settings of the gateway. The default is Istio's, with the TLS that the picker's chart configures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bootstrap {
@@ -115,6 +118,17 @@ pub enum Routing {
     Picker,
     /// Envoy, by round robin; it never calls the picker.
     RoundRobin,
+    /// The picker, among the servers of the pool that the route names. Envoy has those of all pools in one cluster.
+    Pools(&'static [PoolRoute]),
+}
+
+/// The route to one of several pools.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PoolRoute {
+    /// The value of [`POOL_HEADER`].
+    pub pool: &'static str,
+    /// The `:authority` of its calls to the picker.
+    pub authority: &'static str,
 }
 
 /// Whether another model server is tried when one cannot be reached.
@@ -180,7 +194,7 @@ fn any_port() -> Value {
 /// The filter's name, which is also the key of the route's override.
 const EXT_PROC: &str = "envoy.filters.http.ext_proc";
 
-/// The gateway's listener: one route to the pool, and the `ext_proc` filter that calls the picker.
+/// The gateway's listener: a route to each pool, and the `ext_proc` filter that calls the picker.
 fn listener(bootstrap: Bootstrap, files: &EnvoyFiles) -> Value {
     let manager = json!({
         "stat_prefix": "outbound_0.0.0.0_8080",
@@ -199,7 +213,7 @@ fn listener(bootstrap: Bootstrap, files: &EnvoyFiles) -> Value {
                 "name": "*:8080",
                 "domains": ["*"],
                 "include_request_attempt_count": true,
-                "routes": [route(bootstrap)]
+                "routes": routes(bootstrap)
             }]
         },
         "http_filters": http_filters(bootstrap.filters)
@@ -215,7 +229,7 @@ fn listener(bootstrap: Bootstrap, files: &EnvoyFiles) -> Value {
     })
 }
 
-fn route(bootstrap: Bootstrap) -> Value {
+fn routes(bootstrap: Bootstrap) -> Vec<Value> {
     let action = json!({
         "cluster": MODEL_SERVER_CLUSTER,
         "timeout": "0s",
@@ -227,11 +241,19 @@ fn route(bootstrap: Bootstrap) -> Value {
         Retry::Never => action,
     };
     let route = json!({"name": "ns.route.0", "match": {"prefix": "/"}, "route": action});
-    match bootstrap.routing {
-        Routing::Picker => {
-            with(route, "typed_per_filter_config", json!({EXT_PROC: picker_override(bootstrap)}))
-        }
-        Routing::RoundRobin => route,
+    let picked = |authority| {
+        let overrides = json!({EXT_PROC: picker_override(bootstrap, authority)});
+        with(route.clone(), "typed_per_filter_config", overrides)
+    };
+    let of_pool = |&PoolRoute { pool, authority }: &PoolRoute| {
+        let header = json!({"name": POOL_HEADER, "string_match": {"exact": pool}});
+        with(picked(Some(authority)), "match", json!({"prefix": "/", "headers": [header]}))
+    };
+    match (bootstrap.routing, bootstrap.authority) {
+        (Routing::Picker, AuthorityHeader::ClusterName) => vec![picked(None)],
+        (Routing::Picker, AuthorityHeader::Plain) => vec![picked(Some("epp"))],
+        (Routing::Pools(pools), _) => pools.iter().map(of_pool).collect(),
+        (Routing::RoundRobin, _) => vec![route],
     }
 }
 
@@ -250,11 +272,11 @@ fn retry_policy() -> Value {
 }
 
 /// The override that makes the listener's filter call the picker on this route.
-fn picker_override(bootstrap: Bootstrap) -> Value {
+fn picker_override(bootstrap: Bootstrap, authority: Option<&str>) -> Value {
     let picker = json!({"cluster_name": PICKER_CLUSTER});
-    let picker = match bootstrap.authority {
-        AuthorityHeader::ClusterName => picker,
-        AuthorityHeader::Plain => with(picker, "authority", json!("epp")),
+    let picker = match authority {
+        None => picker,
+        Some(authority) => with(picker, "authority", json!(authority)),
     };
     let overrides = json!({
         "failure_mode_allow": match bootstrap.failure_mode {

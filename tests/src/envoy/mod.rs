@@ -13,7 +13,7 @@ pub use access_log::AccessLogEntry;
 pub use admin::AdminError;
 pub use bootstrap::{
     AuthorityHeader, BodySendMode, Bootstrap, Detection, FailureMode, Filters,
-    MODEL_SERVER_CLUSTER, PICKER_CLUSTER, PickerTransport, Retry, Routing,
+    MODEL_SERVER_CLUSTER, PICKER_CLUSTER, POOL_HEADER, PickerTransport, PoolRoute, Retry, Routing,
 };
 pub use endpoints::{AddressHealth, DEATH_DISCOVERY_DELAY, DISCOVERY_DELAY, EnvoyEndpoint};
 pub use fetch::{EnvoyFetchError, VERSION, binary};

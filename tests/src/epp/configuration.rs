@@ -49,6 +49,30 @@ pub fn list_stored_endpoints(directory: &Path, servers: &[SocketAddr]) -> io::Re
     write_endpoints(directory, &endpoints.collect::<Vec<_>>())
 }
 
+/// One of several pools. Its Service has its name.
+#[derive(Clone, Debug)]
+pub struct PoolListing {
+    pub name: String,
+    pub servers: Vec<SocketAddr>,
+    /// The keys of its own `EndpointPickerConfig`, from `plugins` on.
+    pub configuration: Option<String>,
+}
+
+/// Lists `pools` for the pickers that share `directory`. Servers are numbered across all pools.
+pub fn list_pools(directory: &Path, pools: &[PoolListing]) -> io::Result<()> {
+    let mut numbers = 1..;
+    let pools = pools.iter().map(|pool| {
+        let servers = pool.servers.iter().zip(&mut numbers);
+        let endpoints: Vec<_> =
+            servers.map(|(server, number)| endpoint(number, *server, *server)).collect();
+        let configuration = pool.configuration.as_ref().map(|keys| {
+            format!("apiVersion: llm-d.ai/v1alpha1\nkind: EndpointPickerConfig\n{keys}")
+        });
+        json!({ "name": pool.name, "endpoints": endpoints, "configuration": configuration })
+    });
+    write_listing(directory, &json!({ "pools": pools.collect::<Vec<_>>() }))
+}
+
 fn endpoint(number: u32, address: SocketAddr, metrics: SocketAddr) -> Map<String, Value> {
     let fields = [
         ("name", json!(format!("server-{number}"))),
@@ -61,10 +85,14 @@ fn endpoint(number: u32, address: SocketAddr, metrics: SocketAddr) -> Map<String
 }
 
 fn write_endpoints(directory: &Path, endpoints: &[Map<String, Value>]) -> io::Result<()> {
+    write_listing(directory, &json!({ "endpoints": endpoints }))
+}
+
+fn write_listing(directory: &Path, listing: &Value) -> io::Result<()> {
     let path = directory.join(ENDPOINTS);
     let part = path.with_extension("part");
     // JSON is YAML.
-    fs::write(&part, json!({ "endpoints": endpoints }).to_string())?;
+    fs::write(&part, listing.to_string())?;
     fs::rename(part, path)
 }
 

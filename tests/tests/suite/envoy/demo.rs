@@ -49,6 +49,18 @@ async fn two_demos_at_once_both_succeed() {
 }
 
 #[tokio::test]
+async fn each_pool_of_the_demo_gets_its_own_requests_also_one_that_comes_later() {
+    let scratch = ScratchDirectory::new("demos").unwrap();
+    let mut demo = demo("pools", &["--pools", "--once"], &scratch);
+    let status = demo.exited(EXIT_TIMEOUT).await.unwrap();
+    let output = demo.stdout();
+    assert!(status.success(), "{status}\n{output}\n{}", demo.stderr());
+    for pool in ["chat", "code", "batch", "agents"] {
+        assert!(output.contains(&format!("of pool {pool}")), "{output}");
+    }
+}
+
+#[tokio::test]
 async fn a_killed_demo_leaves_no_process_behind() {
     let scratch = ScratchDirectory::new("demos").unwrap();
     let mut demo = demo("killed", &[], &scratch);
