@@ -11,13 +11,13 @@ use convoy_proto::hot::DESTINATION;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tonic::Streaming;
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 
 /// The model of requests that name no other.
 const MODEL: &str = "sim/llama";
 
 /// A connection to a picker that serves without TLS.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PickClient(ExternalProcessorClient<Channel>);
 
 /// Why there is no pick.
@@ -38,6 +38,15 @@ impl PickClient {
         client.map(Self).map_err(|source| PickError::Connect { extproc, source })
     }
 
+    /// The same for calls with `authority`, which names one of the picker's pools.
+    pub async fn calling(extproc: SocketAddr, authority: &str) -> Result<Self, PickError> {
+        let failed = |source| PickError::Connect { extproc, source };
+        let endpoint = |host: &str| Endpoint::from_shared(format!("http://{host}")).map_err(failed);
+        let origin = endpoint(authority)?.uri().clone();
+        let channel = endpoint(&extproc.to_string())?.origin(origin).connect().await;
+        channel.map(ExternalProcessorClient::new).map(Self).map_err(failed)
+    }
+
     /// Asks for a pick for one completion, and waits for the first message of the answer.
     pub async fn pick(&self, request_id: &str, prompt: &str) -> Result<(), PickError> {
         let messages = request(MODEL, &[("x-request-id", request_id)], prompt);
@@ -55,8 +64,9 @@ impl PickClient {
         let rest = stream::unfold(rest, async |mut rest| Some((rest.recv().await?, rest)));
         let messages = stream::iter(request(MODEL, headers, prompt)).chain(rest);
         let mut answers = self.0.clone().process(messages).await?.into_inner();
-        answers.message().await?.ok_or(PickError::Unanswered)?;
-        Ok(UnansweredRequest { sender, answers })
+        let first = answers.message().await?.ok_or(PickError::Unanswered)?;
+        let is_refused = matches!(first.response, Some(Answer::ImmediateResponse(_)));
+        Ok(UnansweredRequest { is_refused, sender, answers })
     }
 
     /// The endpoint that is picked for a request of `session` to `model`, or the status of a refusal.
@@ -92,35 +102,56 @@ impl PickClient {
 /// A request whose response has not come.
 #[derive(Debug)]
 pub struct UnansweredRequest {
+    /// Whether the picker answered the request itself, instead of picking.
+    pub is_refused: bool,
     sender: mpsc::UnboundedSender<ProcessingRequest>,
     answers: Streaming<ProcessingResponse>,
 }
 
 impl UnansweredRequest {
     /// Passes an empty response, and waits for the end of the stream.
-    pub async fn end(mut self) {
+    pub async fn end(self) {
         let headers = HttpHeaders { end_of_stream: true, ..HttpHeaders::default() };
-        let response = Part::ResponseHeaders(headers);
-        let message = ProcessingRequest { request: Some(response), ..ProcessingRequest::default() };
-        // The picker may have ended the stream.
-        drop(self.sender.send(message));
+        self.pass([Part::ResponseHeaders(headers)]).await;
+    }
+
+    /// The same with a successful response, whose JSON `body` comes in one piece.
+    pub async fn end_with(self, body: String) {
+        let headers = http_headers([(":status", "200"), ("content-type", "application/json")]);
+        let body = HttpBody { body: body.into(), end_of_stream: true, ..HttpBody::default() };
+        self.pass([Part::ResponseHeaders(headers), Part::ResponseBody(body)]).await;
+    }
+
+    async fn pass(mut self, response: impl IntoIterator<Item = Part>) {
+        for part in response {
+            // The picker may have ended the stream.
+            drop(self.sender.send(message(part)));
+        }
+        // A gateway ends its side of the stream after the response.
+        drop(self.sender);
         while let Ok(Some(_)) = self.answers.message().await {}
     }
 }
 
 /// The messages of one completion.
 fn request(model: &str, headers: &[(&str, &str)], prompt: &str) -> [ProcessingRequest; 2] {
+    let path = [(":path", "/v1/completions")].into_iter();
+    let headers = http_headers(path.chain(headers.iter().copied()));
+    let body = serde_json::json!({ "model": model, "prompt": prompt }).to_string();
+    let body = HttpBody { body: body.into(), end_of_stream: true, ..HttpBody::default() };
+    [Part::RequestHeaders(headers), Part::RequestBody(body)].map(message)
+}
+
+fn http_headers<'a>(headers: impl IntoIterator<Item = (&'a str, &'a str)>) -> HttpHeaders {
     let header = |(key, value): (&str, &str)| HeaderValue {
         key: key.to_owned(),
         raw_value: value.to_owned().into(),
         ..HeaderValue::default()
     };
-    let path = [(":path", "/v1/completions")].into_iter();
-    let headers = path.chain(headers.iter().copied()).map(header).collect();
-    let headers = Some(HeaderMap { headers });
-    let headers = Part::RequestHeaders(HttpHeaders { headers, ..HttpHeaders::default() });
-    let body = serde_json::json!({ "model": model, "prompt": prompt }).to_string();
-    let body = HttpBody { body: body.into(), end_of_stream: true, ..HttpBody::default() };
-    [headers, Part::RequestBody(body)]
-        .map(|part| ProcessingRequest { request: Some(part), ..ProcessingRequest::default() })
+    let headers = headers.into_iter().map(header).collect();
+    HttpHeaders { headers: Some(HeaderMap { headers }), ..HttpHeaders::default() }
+}
+
+fn message(part: Part) -> ProcessingRequest {
+    ProcessingRequest { request: Some(part), ..ProcessingRequest::default() }
 }

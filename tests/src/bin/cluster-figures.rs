@@ -8,14 +8,14 @@ use convoy_tests::cluster::LinkState;
 use convoy_tests::envoy::Detection;
 use convoy_tests::figures::{
     BURST, CROWD, Caching, CachingSetup, CachingWorkload, ClusterLoad, Crowd, FigureError,
-    Incident, IncidentOutcome, KeptSessions, Overload, REFORM_AFTER, ROOM, ReplicaWatch, Restart,
-    SESSIONS, Setting, VISIBLE_AFTER, agreeing, caching, crowd, incident, restarts, sessions,
-    waiting, watching,
+    Flooding, Incident, IncidentOutcome, KeptSessions, Overload, PoolsCost, REFORM_AFTER, ROOM,
+    ReplicaWatch, Restart, SESSIONS, Setting, VISIBLE_AFTER, agreeing, caching, crowd, flooding,
+    incident, pools_cost, restarts, sessions, waiting, watching,
 };
 
 const HELP: &str = "\
 cargo run --release -p convoy-tests --bin cluster-figures -- \
-  caching|bursts|agreeing|waiting|watching|failures|sessions
+  caching|bursts|agreeing|waiting|watching|failures|sessions|pools
 
   caching [REPLICAS | claimed]
              the share of prompts that engines find cached, with 1, 3, 5 and 8 replicas, and with 3
@@ -37,6 +37,8 @@ cargo run --release -p convoy-tests --bin cluster-figures -- \
              failures on 200 requests a second, with three and with five replicas
   sessions   how many requests stay on the endpoint of their session while three replicas restart in
              turn
+  pools      processor time and memory of three replicas for 100 pools, and of one replica for one
+             pool; and the picks of three pools while a fourth gets ten times what it can take
 
 Run it on an otherwise idle machine.";
 
@@ -64,6 +66,7 @@ async fn main() -> ExitCode {
         },
         Some("failures") => print_failures(arguments.get(1).map(String::as_str)).await,
         Some("sessions") => print_sessions().await,
+        Some("pools") => print_pools().await,
         Some("--help" | "-h") => say(HELP),
         _ => return usage_error(),
     };
@@ -345,6 +348,19 @@ async fn print_sessions() -> Result<(), FigureError> {
     say(&format!(
         "{moved} of {requests} requests of {SESSIONS} sessions went to another endpoint than the one before; {failed} failed"
     ))
+}
+
+async fn print_pools() -> Result<(), FigureError> {
+    for (name, replicas, pools) in [("3 replicas, 100 pools", 3, 100), ("1 replica, 1 pool", 1, 1)]
+    {
+        let PoolsCost { cores, memory_bytes, picks } = pools_cost(replicas, pools).await?;
+        let megabytes = memory_bytes / 1_000_000;
+        say(&format!("{name}: {cores:.4} cores and {megabytes} MB in all; {picks}"))?;
+    }
+    let Flooding { calm, beside_flood, flooded } = flooding().await?;
+    say(&format!("three pools, no flood: {calm}"))?;
+    say(&format!("three pools, a fourth flooded: {beside_flood}"))?;
+    say(&format!("the flooded pool: {flooded}"))
 }
 
 fn say(line: &str) -> Result<(), FigureError> {

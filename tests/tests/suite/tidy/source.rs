@@ -12,7 +12,7 @@ const LINES_MAX: usize = 800;
 const LONGER: [(&str, &str); 0] = [];
 
 /// Test code that sleeps, and why.
-const SLEEPS: [(&str, &str); 26] = [
+const SLEEPS: [(&str, &str); 27] = [
     ("node/eppctl/src/bench/precise_timer.rs", "it schedules a load"),
     ("node/epp/src/pool/file/tests.rs", "polls until the file was read"),
     ("node/epp/src/metrics_port/page.rs", "a slow page, while others are requested"),
@@ -28,6 +28,7 @@ const SLEEPS: [(&str, &str); 26] = [
     ("tests/src/figures/caching.rs", "restarts of servers have to reach all replicas"),
     ("tests/src/figures/crowd.rs", "the cost of a certain time is measured"),
     ("tests/src/figures/incidents.rs", "a load runs before and after the incident"),
+    ("tests/src/figures/pools.rs", "loads and their requests run for a certain time"),
     ("tests/src/figures/visibility.rs", "measures what is known after a certain time"),
     ("tests/src/figures/waiting.rs", "requests run for a certain time"),
     ("tests/src/figures/watching.rs", "the cost of a certain time is measured"),
