@@ -162,6 +162,8 @@ impl PoolDirectory {
     ) -> ServedPool {
         let (name, service) = (&listed.name, &listed.service);
         tracing::info!(pool = name, %service, "a pool is served");
+        // It may be the one that gateways have missed. If not, they call again.
+        self.maker.process.last_unrouted.store(None);
         let (checked, configuration) = self.load(name, &wanted).unwrap_or_else(|refusal| {
             // Plugins have state, so a pool gets its own wherever they can be built.
             let shared =

@@ -135,7 +135,7 @@ mod tests {
         published::PublishedView,
     };
     use convoy_tests::{
-        model_server::{BoundModelServer, Settings},
+        model_server::{BoundModelServer, ModelServerSettings},
         processes::eventually,
     };
     use prometheus_client::registry::Registry;
@@ -161,7 +161,10 @@ mod tests {
     async fn adapters_of_every_endpoint_are_found() {
         let (mut running, mut members) = (JoinSet::new(), Vec::new());
         for (slot, adapter) in [(0, "sql"), (1, "law")] {
-            let settings = Settings { adapters: vec![adapter.to_owned()], ..Settings::default() };
+            let settings = ModelServerSettings {
+                adapters: vec![adapter.to_owned()],
+                ..ModelServerSettings::default()
+            };
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
             let server = BoundModelServer::bind(any, settings).await.unwrap();
             members.push(member(slot, server.address()));

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::settings::{InvalidSettings, Settings};
+use super::settings::{InvalidSettings, ModelServerSettings};
 
 /// What the binary does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct ServerPlan {
     /// At least one.
     pub listen: Vec<SocketAddr>,
     /// Shared by all of them.
-    pub settings: Settings,
+    pub settings: ModelServerSettings,
     /// Exit when standard input ends.
     pub exit_with_parent: bool,
 }
@@ -43,7 +43,7 @@ pub enum ServerUsageError {
     #[error("{address} is listed twice")]
     Twice { address: SocketAddr },
     #[error(transparent)]
-    Settings(#[from] InvalidSettings),
+    ModelServerSettings(#[from] InvalidSettings),
 }
 
 /// What `--help` prints.
@@ -135,7 +135,7 @@ struct FlagReader {
     model_len: Option<usize>,
     no_prefix_caching: bool,
     exit_with_parent: bool,
-    settings: Settings,
+    settings: ModelServerSettings,
 }
 
 /// Whether `flag` exists. Checked before its value, so that the error names a mistyped last argument.

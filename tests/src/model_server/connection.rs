@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::http;
 use super::server::{self, SharedModelServer};
-use super::settings::Settings;
+use super::settings::ModelServerSettings;
 use super::socket::{ConnectionFlags, ResettableSocket};
 
 /// How long to wait when the process has no file descriptor left for a connection.
@@ -30,7 +30,7 @@ pub struct BoundModelServer {
 
 impl BoundModelServer {
     /// Binds `address`; port 0 selects a free port.
-    pub async fn bind(address: SocketAddr, settings: Settings) -> io::Result<Self> {
+    pub async fn bind(address: SocketAddr, settings: ModelServerSettings) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let shared = SharedModelServer::new(listener.local_addr()?, settings);
         Ok(Self { listener, shared: Arc::new(shared) })

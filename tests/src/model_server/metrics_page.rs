@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::counters::{Description, FAMILIES, HistogramFamily};
 use super::engine::SimulatedEngine;
-use super::settings::Settings;
+use super::settings::ModelServerSettings;
 
 /// The bounds of the API server's histogram `http_request_duration_highr_seconds`.
 const HTTP_BOUNDS: [&str; 20] = [
@@ -81,7 +81,7 @@ struct PageWriter {
 
 impl MetricsPage {
     /// The page of a server with `settings`.
-    pub fn new(settings: &Settings) -> Self {
+    pub fn new(settings: &ModelServerSettings) -> Self {
         let labels = format!("engine=\"0\",model_name=\"{}\"", escape(&settings.model));
         let mut writer = PageWriter { labels, ..PageWriter::default() };
         writer.process();
@@ -284,7 +284,7 @@ impl PageWriter {
         self.constant_gauge("process_max_fds", help, "1.048576e+06");
     }
 
-    fn scheduler(&mut self, settings: &Settings) {
+    fn scheduler(&mut self, settings: &ModelServerSettings) {
         let help = "Number of requests in model execution batches.";
         self.gauge("vllm:num_requests_running", help, MetricValue::Running);
         let help = "Number of requests waiting to be processed.";
@@ -343,7 +343,7 @@ impl PageWriter {
         }
     }
 
-    fn adapters_and_cache(&mut self, settings: &Settings) {
+    fn adapters_and_cache(&mut self, settings: &ModelServerSettings) {
         let engine = &settings.engine;
         if 0 < engine.max_loras {
             self.family("vllm:lora_requests_info", "Running stats on lora requests.", "gauge");

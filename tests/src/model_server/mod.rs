@@ -38,4 +38,4 @@ pub use control::ControlCommand;
 pub use http::{BODY_DIGEST, SERVED_BY, body_digest};
 pub use process::{ControlError, ModelServer, ModelServers};
 pub use server::ServerStatistics;
-pub use settings::Settings;
+pub use settings::ModelServerSettings;

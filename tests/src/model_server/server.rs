@@ -17,7 +17,7 @@ use super::adapters::KnownAdapters;
 use super::control::{ControlCommand, Faults};
 use super::engine::{SequenceId, SequenceProgress, SequenceRequest, SimulatedEngine};
 use super::metrics_page::{MetricsPage, Vitals};
-use super::settings::Settings;
+use super::settings::ModelServerSettings;
 
 /// The counters of a server since its start: `GET /control/statistics`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub(super) struct SharedModelServer {
     pub(super) address: SocketAddr,
     /// The address, as the value of the `x-served-by` header.
     pub(super) served_by: HeaderValue,
-    pub(super) settings: Settings,
+    pub(super) settings: ModelServerSettings,
     page: MetricsPage,
     core: Mutex<Core>,
     faults: Mutex<Faults>,
@@ -98,7 +98,7 @@ pub(super) struct RequestHandle {
 }
 
 impl Core {
-    fn new(settings: &Settings, now: Instant) -> Self {
+    fn new(settings: &ModelServerSettings, now: Instant) -> Self {
         Self {
             engine: SimulatedEngine::new(settings.engine.clone()),
             adapters: KnownAdapters::new(&settings.adapters),
@@ -117,7 +117,7 @@ impl Core {
 }
 
 impl SharedModelServer {
-    pub(super) fn new(address: SocketAddr, settings: Settings) -> Self {
+    pub(super) fn new(address: SocketAddr, settings: ModelServerSettings) -> Self {
         let now = Instant::now();
         let served_by = HeaderValue::from_str(&address.to_string());
         Self {

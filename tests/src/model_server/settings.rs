@@ -79,7 +79,7 @@ impl Default for EngineSettings {
 
 /// The settings of one simulated server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct ModelServerSettings {
     /// The name of the base model.
     pub model: String,
     /// The adapters that are known at the start.
@@ -97,7 +97,7 @@ pub struct Settings {
     pub old_metric_names: bool,
 }
 
-impl Default for Settings {
+impl Default for ModelServerSettings {
     fn default() -> Self {
         Self {
             model: "sim/llama".to_owned(),
@@ -129,7 +129,7 @@ pub enum InvalidSettings {
     NameTaken { adapter: String },
 }
 
-impl Settings {
+impl ModelServerSettings {
     /// Returns valid settings unchanged.
     pub fn checked(self) -> Result<Self, InvalidSettings> {
         let engine = &self.engine;
@@ -171,12 +171,12 @@ mod tests {
 
     #[test]
     fn the_defaults_are_valid() {
-        assert_eq!(Settings::default().checked(), Ok(Settings::default()));
+        assert_eq!(ModelServerSettings::default().checked(), Ok(ModelServerSettings::default()));
     }
 
     #[test]
     fn a_sequence_that_cannot_fit_the_cache_is_refused() {
-        let mut settings = Settings::default();
+        let mut settings = ModelServerSettings::default();
         settings.engine.blocks = 11;
         let refused = settings.checked().unwrap_err();
         assert_eq!(refused, InvalidSettings::LongerThanCache { wanted: 131_072, fitting: 160 });
@@ -187,7 +187,9 @@ mod tests {
         let named = |adapters: [&str; 2], max_loras| {
             let adapters = adapters.map(str::to_owned).to_vec();
             let engine = EngineSettings { max_loras, ..EngineSettings::default() };
-            Settings { adapters, engine, ..Settings::default() }.checked().err()
+            ModelServerSettings { adapters, engine, ..ModelServerSettings::default() }
+                .checked()
+                .err()
         };
         assert_eq!(named(["a", "b"], 1), None);
         assert_eq!(

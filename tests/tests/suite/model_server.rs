@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use convoy_tests::conversations::{ChatAnswer, read_answer};
 use convoy_tests::model_server::settings::EngineTiming;
-use convoy_tests::model_server::{BoundModelServer, ModelServer, ServerStatistics, Settings};
+use convoy_tests::model_server::{
+    BoundModelServer, ModelServer, ModelServerSettings, ServerStatistics,
+};
 use convoy_tests::processes::eventually;
 use http::Method;
 use serde_json::Value;
@@ -26,8 +28,8 @@ struct Running {
 }
 
 /// Settings without delays.
-fn instant() -> Settings {
-    let mut settings = Settings::default();
+fn instant() -> ModelServerSettings {
+    let mut settings = ModelServerSettings::default();
     settings.engine.timing = EngineTiming {
         prefill_overhead: Duration::ZERO,
         prefill_per_token: Duration::ZERO,
@@ -40,14 +42,14 @@ fn instant() -> Settings {
 }
 
 /// Settings with which a long response runs until its client disconnects.
-fn endless() -> Settings {
+fn endless() -> ModelServerSettings {
     let mut settings = instant();
     settings.engine.timing.inter_token_latency = Duration::from_millis(5);
     settings
 }
 
 impl Running {
-    async fn start(settings: Settings) -> Self {
+    async fn start(settings: ModelServerSettings) -> Self {
         let server =
             BoundModelServer::bind("127.0.0.1:0".parse().unwrap(), settings).await.unwrap();
         let address = server.address();

@@ -133,7 +133,11 @@ impl Sources {
         let attention = problems.iter().map(|problem| problem.what.clone()).collect();
         let mut status = StatusReport { attention, problems, pools: found.pools, ..status };
         let others = inquiry.others.iter().map(|other| self.without_other_pools(other));
-        status.members = [member(&status)].into_iter().chain(others).collect();
+        // Replicas are compared by all their endpoints.
+        let all = self.pools.load().common.service.view.load_full();
+        let (endpoints, endpoints_ready) = (all.members.len() as u64, all.ready() as u64);
+        let own = MemberStatus { endpoints, endpoints_ready, ..member(&status) };
+        status.members = [own].into_iter().chain(others).collect();
         status.members.sort_by(|a, b| a.replica.cmp(&b.replica));
         status
     }
@@ -182,7 +186,11 @@ impl Sources {
         StatusReport {
             replica: self.replica.clone(),
             version: version::VERSION.to_owned(),
-            pool: self.name().unwrap_or(&self.pool_name).to_owned(),
+            pool: self
+                .name()
+                .or(pools.named.is_none().then_some(&self.pool_name))
+                .unwrap_or_default()
+                .to_owned(),
             pools: None,
             uptime_s: now.saturating_duration_since(self.started_at).as_secs(),
             ready: self.readiness.phase() == LifePhase::Serving,

@@ -185,7 +185,7 @@ fn siblings(cluster: &cluster::ClusterSettings) -> Option<SiblingReplicas> {
 fn server_settings(
     serving: &Serving,
     certificate: Option<Arc<Certificate>>,
-) -> Result<server::Settings, ReplicaError> {
+) -> Result<server::ServerSettings, ReplicaError> {
     let tls = match (&serving.tls, certificate) {
         (Some(Tls { oldest_version, cipher_suites, .. }), Some(certificate)) => {
             Some(server_config(certificate, *oldest_version, cipher_suites)?)
@@ -193,7 +193,7 @@ fn server_settings(
         _ => None,
     };
     let message_bytes_max = serving.message_bytes_max;
-    Ok(server::Settings {
+    Ok(server::ServerSettings {
         tls,
         limits: Limits { message_bytes_max, ..Limits::default() },
         serves_health: serving.health_on_grpc_port,

@@ -130,7 +130,7 @@ impl World {
 
     /// One more endpoint in the list that all read.
     async fn add_server(&mut self) {
-        let settings = model_server::Settings::default();
+        let settings = model_server::ModelServerSettings::default();
         let server =
             BoundModelServer::bind("127.0.0.1:0".parse().unwrap(), settings).await.unwrap();
         self.servers.push(server.address());

@@ -12,7 +12,7 @@ use lexopt::{Arg, Parser, ValueExt as _};
 
 use super::{
     help::HELP,
-    settings::{Arrivals, BenchApi, ClientProtocol, LoadPattern, Observation, Settings},
+    settings::{Arrivals, BenchApi, BenchSettings, ClientProtocol, LoadPattern, Observation},
     sizes::BYTES_PER_TOKEN,
     trace::RecordedTraffic,
 };
@@ -49,7 +49,7 @@ const PROFILES: [(&str, (Option<usize>, usize)); 4] = [
 #[derive(Clone, Debug, PartialEq)]
 pub enum BenchInvocation {
     Help,
-    Run { settings: Box<Settings>, output: ReportFormat },
+    Run { settings: Box<BenchSettings>, output: ReportFormat },
 }
 
 /// How the report is written.
@@ -114,7 +114,7 @@ pub fn read(
 struct BenchFlags {
     given: Vec<&'static str>,
     /// Has the values that depend on no other flag.
-    settings: Settings,
+    settings: BenchSettings,
     rate: Option<f64>,
     arrivals: Option<Arrivals>,
     concurrency: Option<usize>,

@@ -29,7 +29,7 @@ use super::{
     messages::Messages,
     pieces::BodyPieces,
     precise_timer::PreciseTimer,
-    settings::{Observation, Settings},
+    settings::{BenchSettings, Observation},
     tally::{BenchTally, CompletedExchange, MessageTraffic},
     workload::{BenchWorkload, RequestMessages},
 };
@@ -50,7 +50,7 @@ const RESPONSE_HEADERS_CACHED_MAX: usize = 1024;
 #[derive(Debug)]
 pub(super) struct ExchangeContext {
     link: BenchConnection,
-    pub(super) settings: Arc<Settings>,
+    pub(super) settings: Arc<BenchSettings>,
     workload: Arc<BenchWorkload>,
     pub(super) timer: PreciseTimer,
     pub(super) tally: RefCell<BenchTally>,
@@ -61,7 +61,7 @@ impl ExchangeContext {
     pub(super) fn new(
         link: BenchConnection,
         timer: PreciseTimer,
-        settings: Arc<Settings>,
+        settings: Arc<BenchSettings>,
         workload: Arc<BenchWorkload>,
         tally: BenchTally,
     ) -> Self {

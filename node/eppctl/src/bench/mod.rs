@@ -10,7 +10,7 @@
 mod settings;
 
 pub use settings::{
-    AnswerShape, Arrivals, ClientProtocol, LoadPattern, Observation, RequestShape, Settings,
+    AnswerShape, Arrivals, BenchSettings, ClientProtocol, LoadPattern, Observation, RequestShape,
 };
 
 mod command_line;

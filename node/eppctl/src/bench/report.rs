@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{
     processes::ProcessUsage,
-    settings::{Arrivals, BenchApi, ClientProtocol, LoadPattern, Observation, Settings},
+    settings::{Arrivals, BenchApi, BenchSettings, ClientProtocol, LoadPattern, Observation},
     sizes::float,
     tally::{BenchTally, Errors, RequestCounts},
     trace::RecordedRequest,
@@ -131,7 +131,7 @@ pub(super) struct Cost {
 
 impl BenchReport {
     pub(super) fn new(
-        settings: &Settings,
+        settings: &BenchSettings,
         tally: &BenchTally,
         costs: &[Cost],
         generator: Option<&Cost>,
@@ -207,7 +207,7 @@ impl LoadReport {
 }
 
 impl ReportedProfile {
-    fn new(settings: &Settings) -> Self {
+    fn new(settings: &BenchSettings) -> Self {
         let is_recorded = matches!(settings.load, LoadPattern::Recorded { .. });
         let is_generated = !is_recorded && settings.request.body.is_none();
         let (input_tokens, output_tokens) = mean_tokens(settings);
@@ -226,7 +226,7 @@ impl ReportedProfile {
 }
 
 /// The mean tokens of a request, unless it has no body, and of an answer.
-fn mean_tokens(settings: &Settings) -> (Option<usize>, usize) {
+fn mean_tokens(settings: &BenchSettings) -> (Option<usize>, usize) {
     let LoadPattern::Recorded { traffic, .. } = &settings.load else {
         return (settings.request.input_tokens, settings.answer.output_tokens);
     };

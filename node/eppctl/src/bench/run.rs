@@ -13,7 +13,7 @@ use super::{
     link::BenchTarget,
     processes::{MeasuredProcess, ProcessError, ProcessUsage},
     report::{BenchReport, Cost},
-    settings::Settings,
+    settings::BenchSettings,
     tally::{BenchTally, Window},
     tls,
     worker::{WorkerArguments, WorkerError, WorkerStart, work},
@@ -40,7 +40,7 @@ pub enum BenchError {
 }
 
 /// Makes the run that `settings` describes, and blocks until it has ended.
-pub fn run(settings: Settings) -> Result<BenchReport, BenchError> {
+pub fn run(settings: BenchSettings) -> Result<BenchReport, BenchError> {
     let settings = Arc::new(settings);
     // The generator measures itself, too.
     let ids = settings.processes.iter().copied().chain([std::process::id()]);
@@ -72,7 +72,7 @@ struct ConnectedWorker {
 }
 
 /// Starts a worker for each connection, and waits until all have connected.
-fn connect(settings: &Arc<Settings>) -> Result<Vec<ConnectedWorker>, BenchError> {
+fn connect(settings: &Arc<BenchSettings>) -> Result<Vec<ConnectedWorker>, BenchError> {
     let tls = (!settings.plaintext).then(tls::any_certificate).transpose();
     let tls = tls.map_err(|source| BenchError::Tls { source })?;
     let target = BenchTarget { address: settings.target.clone(), tls };

@@ -6,7 +6,7 @@ use super::trace::RecordedTraffic;
 
 /// All settings except the format of the report.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
+pub struct BenchSettings {
     /// `host:port` of the picker.
     pub target: String,
     /// HTTP/2 without TLS.
@@ -33,7 +33,7 @@ pub struct Settings {
 }
 
 /// The defaults of the flags. Those that depend on other flags are empty here.
-impl Default for Settings {
+impl Default for BenchSettings {
     fn default() -> Self {
         Self {
             target: String::new(),

@@ -22,7 +22,7 @@ use super::{
     exchange::{BenchExchange, ExchangeContext},
     link::{BenchConnection, BenchTarget, ConnectError},
     precise_timer::PreciseTimer,
-    settings::{LoadPattern, Settings},
+    settings::{BenchSettings, LoadPattern},
     tally::{BenchTally, Window},
     trace::RoutedRequest,
     workload::BenchWorkload,
@@ -53,7 +53,7 @@ pub(super) struct WorkerStart {
 #[derive(Debug)]
 pub(super) struct WorkerArguments {
     pub(super) target: BenchTarget,
-    pub(super) settings: Arc<Settings>,
+    pub(super) settings: Arc<BenchSettings>,
     pub(super) workload: Arc<BenchWorkload>,
     /// The number of this worker, from 0.
     pub(super) nth: usize,

@@ -20,7 +20,7 @@ use prost_types::{Struct, Value, value::Kind};
 
 use super::{
     pieces::{BodyPiece, BodyPieces, framed, overwritten},
-    settings::{AnswerShape, BenchApi, ClientProtocol, LoadPattern, RequestShape, Settings},
+    settings::{AnswerShape, BenchApi, BenchSettings, ClientProtocol, LoadPattern, RequestShape},
     sizes::{self, BYTES_PER_TOKEN},
     text,
     trace::RecordedTraffic,
@@ -91,7 +91,7 @@ pub(super) struct RequestMessages<'a> {
 
 impl BenchWorkload {
     /// The messages of a run; equal settings give equal ones.
-    pub(super) fn of(settings: &Settings) -> Self {
+    pub(super) fn of(settings: &BenchSettings) -> Self {
         let (request, seed) = (&settings.request, settings.seed);
         match &settings.load {
             LoadPattern::Recorded { traffic, .. } => Self {

@@ -54,7 +54,7 @@ enum ServerPhase {
 
 /// Settings of the port.
 #[derive(Clone)]
-pub struct Settings {
+pub struct ServerSettings {
     pub tls: Option<Arc<ServerConfig>>,
     pub limits: Limits,
     /// Whether the port also answers gRPC health checks.
@@ -76,7 +76,7 @@ impl ExtProcServer {
     /// Serves `listener`, which accepts connections from before this returns.
     pub fn start(
         listener: TcpListener,
-        settings: Settings,
+        settings: ServerSettings,
         pools: PublishedPools,
         readiness: Readiness,
     ) -> io::Result<Self> {

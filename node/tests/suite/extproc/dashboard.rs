@@ -22,7 +22,7 @@ use convoy_proto::{
 };
 use convoy_tests::{
     cluster::free_address,
-    model_server::{BoundModelServer, ModelServer, Settings},
+    model_server::{BoundModelServer, ModelServer, ModelServerSettings},
     scratch::ScratchDirectory,
 };
 use http::Method;
@@ -45,7 +45,7 @@ const TALK: Duration = Duration::from_secs(75);
 async fn servers(tasks: &mut JoinSet<()>) -> Vec<String> {
     let mut addresses = Vec::new();
     for _ in 0..SERVERS {
-        let mut settings = Settings::default();
+        let mut settings = ModelServerSettings::default();
         settings.engine.blocks = 2001;
         settings.engine.sequence_tokens_max = 16_000;
         settings.engine.timing.inter_token_latency = Duration::from_millis(12);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use convoy_tests::{
-    model_server::{BoundModelServer, ControlCommand, ModelServer, Settings},
+    model_server::{BoundModelServer, ControlCommand, ModelServer, ModelServerSettings},
     processes::eventually,
 };
 use http::Method;
@@ -27,7 +27,7 @@ struct Engine {
 }
 
 impl Engine {
-    async fn start(settings: Settings) -> Self {
+    async fn start(settings: ModelServerSettings) -> Self {
         let server =
             BoundModelServer::bind("127.0.0.1:0".parse().unwrap(), settings).await.unwrap();
         let address = server.address();
@@ -100,7 +100,7 @@ async fn the_metrics_have_the_size_of_the_log_on_disk() {
 
 #[tokio::test]
 async fn an_engine_whose_counters_fell_is_believed_to_hold_nothing() {
-    let engine = Engine::start(Settings::default()).await;
+    let engine = Engine::start(ModelServerSettings::default()).await;
     engine.generate().await;
     let picker = engine.picker(&[]).await;
     check_forgets(&engine, &picker).await;
@@ -108,7 +108,7 @@ async fn an_engine_whose_counters_fell_is_believed_to_hold_nothing() {
 
 #[tokio::test]
 async fn an_engine_with_a_later_start_time_is_believed_to_hold_nothing() {
-    let engine = Engine::start(Settings::default()).await;
+    let engine = Engine::start(ModelServerSettings::default()).await;
     // Nothing was generated, so no counter falls. Starts that are closer together count as one.
     let old = eventually("the engine to be two seconds old", TEST_TIMEOUT, async || {
         let page = engine.server.metrics_page().await.ok()?;
@@ -122,7 +122,7 @@ async fn an_engine_with_a_later_start_time_is_believed_to_hold_nothing() {
 
 #[tokio::test]
 async fn an_endpoint_that_the_list_gives_another_incarnation_is_believed_to_hold_nothing() {
-    let engine = Engine::start(Settings::default()).await;
+    let engine = Engine::start(ModelServerSettings::default()).await;
     let picker = engine.picker(&[]).await;
     ask(&picker, 10).await;
     picker.metric_becomes(SIZE, &[], 10.0).await;
@@ -134,7 +134,7 @@ async fn an_endpoint_that_the_list_gives_another_incarnation_is_believed_to_hold
 
 #[tokio::test]
 async fn the_index_holds_as_much_as_the_reported_cache_size() {
-    let mut settings = Settings::default();
+    let mut settings = ModelServerSettings::default();
     // 20 blocks of 16 tokens are 5 of ours, of 64.
     settings.engine.blocks = 20;
     settings.engine.sequence_tokens_max = 256;

@@ -13,8 +13,8 @@ const VITALS: Vitals = Vitals {
     scrapes: 9,
 };
 
-fn settings() -> Settings {
-    Settings { model: "m\"x".to_owned(), ..Settings::default() }
+fn settings() -> ModelServerSettings {
+    ModelServerSettings { model: "m\"x".to_owned(), ..ModelServerSettings::default() }
 }
 
 fn page(engine: &SimulatedEngine) -> String {

@@ -1,6 +1,6 @@
 //! Claims about `LoRA` adapters.
 
-use convoy_tests::model_server::{ServerStatistics, Settings};
+use convoy_tests::model_server::{ModelServerSettings, ServerStatistics};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ async fn the_metrics_page_has_the_running_and_the_waiting_adapters() {
 #[tokio::test]
 async fn the_least_recently_used_adapter_is_unloaded() {
     let mut settings =
-        Settings { adapters: ["a", "b", "c"].map(str::to_owned).into(), ..instant() };
+        ModelServerSettings { adapters: ["a", "b", "c"].map(str::to_owned).into(), ..instant() };
     settings.engine.max_loras = 2;
     let running = Running::start(settings).await;
     for model in ["a", "b", "a", "c"] {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use convoy_tests::conversations::AnswerUsage;
-use convoy_tests::model_server::{BODY_DIGEST, SERVED_BY, Settings, body_digest};
+use convoy_tests::model_server::{BODY_DIGEST, ModelServerSettings, SERVED_BY, body_digest};
 use serde_json::{Value, json};
 
 use super::{Running, instant};
@@ -146,7 +146,8 @@ async fn the_next_turn_finds_the_answer_before_it_cached() {
 
 #[tokio::test]
 async fn salt_and_model_part_equal_prompts() {
-    let running = Running::start(Settings { adapters: vec!["fin".into()], ..instant() }).await;
+    let running =
+        Running::start(ModelServerSettings { adapters: vec!["fin".into()], ..instant() }).await;
     let usage = async |fields: Value| -> AnswerUsage {
         let mut body = json!({"prompt": "z".repeat(400), "max_tokens": 1});
         body.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());

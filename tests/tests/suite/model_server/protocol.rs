@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use convoy_tests::body::ScriptedBody;
 use convoy_tests::client::{HttpConnection, Protocol};
-use convoy_tests::model_server::Settings;
+use convoy_tests::model_server::ModelServerSettings;
 use http::{Method, Request};
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ async fn one_port_serves_both_versions_of_http() {
 
 #[tokio::test]
 async fn errors_have_vllms_form_and_status() {
-    let mut settings = Settings { body_bytes_max: 4000, ..instant() };
+    let mut settings = ModelServerSettings { body_bytes_max: 4000, ..instant() };
     settings.engine.sequence_tokens_max = 100;
     let running = Running::start(settings).await;
     let rows = [
@@ -128,7 +128,7 @@ async fn more_requests_than_may_run_wait_and_are_counted() {
 
 #[tokio::test]
 async fn connections_beyond_the_bound_wait_to_be_accepted() {
-    let running = Running::start(Settings { connections_max: 1, ..instant() }).await;
+    let running = Running::start(ModelServerSettings { connections_max: 1, ..instant() }).await;
     let address = running.server.address;
     let mut first = HttpConnection::open(address, Protocol::Http1).await.unwrap();
     let hi = || post("/v1/completions", &json!({"prompt": "hi"}));

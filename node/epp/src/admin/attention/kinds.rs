@@ -43,8 +43,8 @@ pub(in crate::admin) static BOUND_REACHED: ProblemKind = ProblemKind {
 pub(in crate::admin) static POOL_UNREACHABLE: ProblemKind = ProblemKind {
     name: "pool-unreachable",
     seen: "a gateway calls a Service that no pool has, or two pools have the same",
-    effect: "those requests are refused, or go to the first of the two pools",
-    next: "give each pool a Service of its own, and the labels of --pool-selector: kubectl get inferencepools --show-labels",
+    effect: "that Service's requests are refused if it has no pool, and go to the first if it has two",
+    next: "give each Service one pool among those that this picker serves: kubectl get inferencepools --show-labels",
 };
 
 pub(in crate::admin) static CONFIGURATION_REFUSED: ProblemKind = ProblemKind {

@@ -6,7 +6,7 @@ fn asked(line: &str) -> Result<BenchInvocation, BenchUsageError> {
     read(line.split_whitespace().map(OsString::from))
 }
 
-fn settings(line: &str) -> Settings {
+fn settings(line: &str) -> BenchSettings {
     match asked(line) {
         Ok(BenchInvocation::Run { settings, .. }) => *settings,
         other => panic!("{line}: {other:?}"),
