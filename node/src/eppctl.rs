@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::ExitCode};
 
-use convoy_epp::{pool::SOURCES, replica::checks::endpoints_fault};
+use convoy_epp::{pool::SOURCES, replica::checks::endpoints_faults};
 use convoy_picking::config::{ConfigSource, Overrides, check_all};
 use convoy_plugins::PLUGINS;
 
@@ -18,11 +18,13 @@ fn main() -> ExitCode {
 fn check_configuration(path: &Path) -> Result<Vec<String>, Vec<String>> {
     let source = ConfigSource::File(path.to_owned());
     let text = source.read().map_err(|error| vec![format!("{error}; {}", error.remedy())])?;
-    let checked = check_all(&text, &Overrides::default(), &PLUGINS.with_sources(SOURCES));
+    let (overrides, plugins) = (Overrides::default(), PLUGINS.with_sources(SOURCES));
+    let checked = check_all(&text, &overrides, &plugins);
     let mut checked =
         checked.map_err(|faults| faults.iter().map(ToString::to_string).collect::<Vec<_>>())?;
-    if let Some(fault) = endpoints_fault(&checked) {
-        return Err(vec![fault]);
+    let faults = endpoints_faults(&checked, &overrides, &plugins);
+    if !faults.is_empty() {
+        return Err(faults);
     }
     checked.notices.extend(source.notice(&text));
     Ok(checked.notices)

@@ -75,7 +75,7 @@ impl PoolDirectory {
     /// Begins with one pool of all endpoints, whose configuration was read from `source`.
     pub fn new(maker: PoolMaker, name: String, source: &ConfigSource, checked: &Checked) -> Self {
         let text = source.read().unwrap_or_default();
-        let wanted = PoolConfiguration::Text { origin: source.to_string(), text: text.clone() };
+        let wanted = held(source, text.clone());
         let configuration = in_force(source.to_string(), &text, wanted);
         let common = maker.pool(name, false, checked.clone(), configuration);
         let pools = PublishedPools::new(Pools { common: Arc::new(common), named: None });
@@ -132,11 +132,8 @@ impl PoolDirectory {
     }
 
     fn listed(&self, listed: &ListedPool, before: &Pools) -> Arc<ServedPool> {
-        let common = &before.common.configuration;
-        let common = PoolConfiguration::Text {
-            origin: common.origin.clone(),
-            text: common.text.to_string(),
-        };
+        let ConfigurationInForce { origin, text, .. } = &before.common.configuration;
+        let common = PoolConfiguration::Text { origin: origin.clone(), text: text.to_string() };
         let wanted = listed.configuration.clone().unwrap_or_else(|| common.clone());
         let known = before.named.iter().flatten().find(|pool| pool.service.name == listed.name);
         let mut pool = match known {
@@ -144,9 +141,9 @@ impl PoolDirectory {
             None => self.appeared(listed, wanted, &common, before),
         };
         pool.service.policies.publish(listed.policies.clone());
-        let before = std::mem::replace(&mut pool.picker, listed.service.clone());
-        if known.is_some() && before != pool.picker {
-            pool.former_picker = Some(before);
+        let former = std::mem::replace(&mut pool.picker, listed.service.clone());
+        if known.is_some() && former != pool.picker {
+            pool.former_picker = Some(former);
         }
         pool.addresses = listed.endpoints.iter().map(|endpoint| endpoint.key.address).collect();
         Arc::new(pool)
@@ -384,14 +381,18 @@ async fn read(file: Option<ConfigSource>) -> Option<PoolConfiguration> {
     let file = file?;
     // All actors share this thread, and a disk may hang.
     let reading = spawn_blocking(move || match file.read() {
-        // An editor empties a file before it writes it.
-        Ok(text) if file.notice(&text).is_some() => {
-            PoolConfiguration::Unreadable(format!("{file} is empty"))
-        }
-        Ok(text) => PoolConfiguration::Text { origin: file.to_string(), text },
+        Ok(text) => held(&file, text),
         Err(error) => PoolConfiguration::Unreadable(one_line(&error)),
     });
     reading.await.ok()
+}
+
+/// The `text` that was read from `source`. An editor empties a file before it writes it, so an empty one replaces nothing.
+fn held(source: &ConfigSource, text: String) -> PoolConfiguration {
+    match source.notice(&text) {
+        Some(_) => PoolConfiguration::Unreadable(format!("{source} is empty")),
+        None => PoolConfiguration::Text { origin: source.to_string(), text },
+    }
 }
 
 /// Says where a mistake in the configuration `text` is: in `origin`, and on which line.

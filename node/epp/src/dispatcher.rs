@@ -18,6 +18,7 @@ use convoy_serving::{
     queue::{self, RequestQueue},
 };
 use convoy_supervision::{ChildSpec, Policy};
+use convoy_system::clock;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::sleep;
 
@@ -40,7 +41,7 @@ async fn run(pools: PublishedPools, log: ReplicatedLog) {
                 && !known.iter().any(|known| known.ptr_eq(&service))
             {
                 known.push(service.clone());
-                running.push(dispatch(queue.clone(), service, log.clone()));
+                running.push(dispatch(queue.clone(), service, &pools, &log));
             }
         }
         tokio::select! {
@@ -51,17 +52,27 @@ async fn run(pools: PublishedPools, log: ReplicatedLog) {
     }
 }
 
-/// Ends when neither the pools nor any request has the queue's `service`.
-async fn dispatch(queue: RequestQueue, service: Weak<PoolService>, log: ReplicatedLog) {
+/// Ends when neither the pools nor any request has the queue's `service`. Requests do not wait for a pool that is gone.
+async fn dispatch(
+    queue: RequestQueue,
+    service: Weak<PoolService>,
+    pools: &PublishedPools,
+    log: &ReplicatedLog,
+) {
     let members = || log.view().replicas.iter().filter(|replica| replica.id.is_some()).count();
     let in_use = async {
-        while 0 < service.strong_count() {
+        while let Some(is_gone) =
+            service.upgrade().map(|pool| pools.load().get(&pool.name).is_none())
+        {
+            if is_gone {
+                queue.refuse_waiting(clock::now());
+            }
             sleep(USE_CHECK_INTERVAL).await;
         }
     };
     tokio::select! {
         biased;
-        () = queue::dispatch(queue, members) => {}
+        () = queue::dispatch(queue.clone(), members) => {}
         () = in_use => {}
     }
 }

@@ -54,7 +54,11 @@ fn validate(settings: &Settings, plugins: &Registry) -> ExitCode {
     let mut faults = checks::certificate_faults(settings);
     match config::check_all(&text, &settings.scraping.overrides, &plugins) {
         Ok(checked) => {
-            faults.extend(checks::endpoints_fault(&checked));
+            faults.extend(checks::endpoints_faults(
+                &checked,
+                &settings.scraping.overrides,
+                &plugins,
+            ));
             if faults.is_empty() {
                 let notices =
                     settings.notices_with(&checked).into_iter().chain(source.notice(&text));

@@ -65,12 +65,12 @@ pub(crate) async fn run(
             if known.needs_maps() {
                 maps_needed.notify_one();
             }
-            let Some(listed) = known.listed().filter(|listed| told.as_ref() != Some(listed)) else {
-                continue;
-            };
-            told = Some(listed.clone());
-            tell(WatchUpdate::Pools(listed));
-            tell(WatchUpdate::Synced);
+            let Some(listed) = known.listed() else { continue };
+            if told.as_ref() != Some(&listed) {
+                told = Some(listed.clone());
+                tell(WatchUpdate::Pools(listed));
+                tell(WatchUpdate::Synced);
+            }
             sleep(LIST_INTERVAL).await;
         }
     };

@@ -83,6 +83,18 @@ fn eppctl_misses_the_endpoints_file() {
 }
 
 #[test]
+fn a_mistake_in_the_configuration_of_a_pool_is_found_before_the_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let own =
+        "{apiVersion: llm-d.ai/v1alpha1, kind: EndpointPickerConfig, plugins: [{type: scorr}]}";
+    let pools = format!("pools: [{{name: chat, endpoints: [], configuration: '{own}'}}]");
+    fs::write(folder.path().join("endpoints.yaml"), pools).unwrap();
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/example/epp.yaml");
+    let said = complaint(env!("CARGO_BIN_EXE_eppctl"), &["check", example], &folder);
+    assert!(said.contains("the configuration of chat") && said.contains("scorr"), "{said}");
+}
+
+#[test]
 fn every_certificate_that_is_missing_or_has_expired_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let flags = "--validate-config --cert-path=. --metrics-cert-dir=. --replica-name=a --admin-listen=[::]:0 \

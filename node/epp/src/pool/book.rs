@@ -152,7 +152,11 @@ impl Actor for EndpointBook {
                     Pace::Nothing => {}
                 }
             }
-            BookMail::Regrouped => state.publish_pools(false),
+            BookMail::Regrouped => {
+                // A pool may have endpoints that the last view lacks.
+                state.publish();
+                state.publish_pools(false);
+            }
             BookMail::PublishDue => {
                 state.pacer.on_waited(now);
                 state.publish();

@@ -3,7 +3,11 @@
 use std::error::Error;
 
 use convoy_credentials::Credentials;
-use convoy_picking::config::{Checked, Discovery};
+use convoy_picking::{
+    config::{Checked, Discovery, Overrides, check_all},
+    endpoints::{PoolConfiguration, SourceUpdate},
+    registry::Registry,
+};
 use convoy_replication::{cluster::PeersSecurity, links::unix_time};
 use convoy_serving::server::tls::{Certificate, CertificateSource, CertificateState};
 use convoy_system::{chain, clock};
@@ -11,10 +15,30 @@ use convoy_system::{chain, clock};
 use super::Settings;
 use crate::metrics_port::PageTls;
 
-/// What keeps the endpoints that a configuration names from being read.
-pub fn endpoints_fault(checked: &Checked) -> Option<String> {
-    let Discovery::Plugin { source, .. } = &checked.discovery else { return None };
-    source.first().err().map(|error| sentence(&error, &error.remedy))
+/// What keeps the endpoints that a configuration names from being read, and the mistakes in the configurations of their
+/// pools.
+pub fn endpoints_faults(
+    checked: &Checked,
+    overrides: &Overrides,
+    plugins: &Registry,
+) -> Vec<String> {
+    let Discovery::Plugin { source, .. } = &checked.discovery else { return Vec::new() };
+    let updates = match source.first() {
+        Ok(updates) => updates,
+        Err(error) => return vec![sentence(&error, &error.remedy)],
+    };
+    let mut faults = Vec::new();
+    for update in updates {
+        let SourceUpdate::Pools(pools) = update else { continue };
+        for pool in pools {
+            if let Some(PoolConfiguration::Text { origin, text }) = pool.configuration
+                && let Err(all) = check_all(&text, overrides, plugins)
+            {
+                faults.extend(all.iter().map(|fault| format!("{origin}: {fault}")));
+            }
+        }
+    }
+    faults
 }
 
 /// The certificates for gateways, metrics, replicas and operators that cannot be read, or are not valid.

@@ -67,7 +67,9 @@ impl AskError {
             Self::OtherServer { .. } => {
                 "give --address the picker's --admin-listen, not its port for metrics or health"
             }
-            Self::Refused { .. } => "eppctl explain without an id lists the last picks",
+            Self::Refused { .. } => {
+                "eppctl status lists the pools, and eppctl explain the last picks"
+            }
             Self::System(_) => "check the limits of this machine, such as ulimit -n",
         }
     }

@@ -213,6 +213,22 @@ impl RequestQueue {
         self.0.is_closed.store(true, Ordering::Relaxed);
     }
 
+    /// Refuses every request that waits here: the pool is gone.
+    pub fn refuse_waiting(&self, now: Instant) {
+        let mut waiting = self.lock();
+        let replies = std::mem::take(&mut waiting.replies);
+        for &ticket in replies.keys() {
+            waiting.queue.cancel(ticket);
+        }
+        self.publish(&waiting.queue);
+        drop(waiting);
+        for WaitingReply { address, priority, arrived_at } in replies.into_values() {
+            let waited = now.saturating_duration_since(arrived_at);
+            self.metrics().ended(priority, WaitEnd::EvictedNoEndpoints, waited);
+            address.send(QueueVerdict::Expired { pool_is_empty: true });
+        }
+    }
+
     pub fn metrics(&self) -> &QueueMetrics {
         &self.0.arguments.metrics
     }

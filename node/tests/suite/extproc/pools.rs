@@ -208,6 +208,18 @@ async fn a_request_that_waits_is_served_although_its_pool_gets_another_configura
 }
 
 #[tokio::test]
+async fn a_request_that_waits_is_refused_when_its_pool_goes() {
+    let picker = serving(&[queueing(pool("chat", CHAT), 1), pool("code", CODE)], &[]).await;
+    let chat = gateway(&picker, "chat").await;
+    let _running = answered(&chat, CHAT).await;
+    let mut waiting = ask(&chat);
+    picker.metric_becomes("llm_d_epp_flow_control_queue_size", &["pool=\"chat\""], 1.0).await;
+    picker.relist(&json!({"pools": [pool("code", CODE)]}));
+    let refusal = answer(&mut waiting).await;
+    assert!(refusal.contains("503"), "{refusal}");
+}
+
+#[tokio::test]
 async fn a_flooded_pool_leaves_the_others_their_streams() {
     let picker = serving(&[pool("chat", CHAT), pool("code", CODE)], &["--streams-max=8"]).await;
     let (chat, mut running) = (gateway(&picker, "chat").await, Vec::new());

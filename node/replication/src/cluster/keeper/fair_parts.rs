@@ -3,14 +3,23 @@
 //! A full index evicts what is oldest in any pool, so a busy pool would push out the conversations of quiet ones. Instead the
 //! pools that hold most get a common ceiling, as high as the others leave room for.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 /// A pool's endpoints, each with the blocks that the index holds of it.
 pub(super) type HeldBlocks = Vec<(SocketAddr, u64)>;
 
 /// The most blocks of each endpoint that has a ceiling.
 pub(super) fn ceilings(pools: &[HeldBlocks], memberships_max: u64) -> BTreeMap<SocketAddr, u32> {
-    let mut pools: Vec<_> = pools.iter().map(|pool| (wanted(pool), pool)).collect();
+    // An endpoint that pools share counts in the first of them.
+    let mut counted = BTreeSet::new();
+    let own = |pool: &HeldBlocks| {
+        let own = pool.iter().filter(|(address, _)| counted.insert(*address)).copied().collect();
+        (wanted(&own), own)
+    };
+    let mut pools: Vec<(u64, HeldBlocks)> = pools.iter().map(own).collect();
     pools.sort_by_key(|&(wanted, _)| wanted);
     let (mut room, mut rest) = (memberships_max, pools.as_slice());
     while let [(wanted, _), others @ ..] = rest
@@ -22,10 +31,7 @@ pub(super) fn ceilings(pools: &[HeldBlocks], memberships_max: u64) -> BTreeMap<S
     // One pool by itself takes room from nobody.
     for (_, pool) in rest.iter().filter(|_| 1 < pools.len()) {
         let blocks = coarse(room / rest.len() as u64 / pool.len() as u64);
-        for &(address, _) in *pool {
-            let ceiling = ceilings.entry(address).or_insert(blocks);
-            *ceiling = blocks.max(*ceiling);
-        }
+        ceilings.extend(pool.iter().map(|&(address, _)| (address, blocks)));
     }
     ceilings
 }
@@ -75,6 +81,12 @@ mod tests {
     #[test]
     fn a_ceiling_stays_while_its_pool_fills_it() {
         assert_eq!(check(&[&[512, 512], &[100], &[60]]), [Some(512), Some(512), None, None]);
+    }
+
+    #[test]
+    fn an_endpoint_of_two_pools_counts_once() {
+        let pool = vec![(([10, 0, 0, 1], 1).into(), 900)];
+        assert_eq!(ceilings(&[pool.clone(), pool], 1280), BTreeMap::new());
     }
 
     #[test]
