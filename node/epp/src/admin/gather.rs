@@ -44,7 +44,7 @@ use crate::{
     scrape::ScrapeConnections,
 };
 
-/// The snapshots and counters that answers are built from. [`Sources::about`] gives them as they are now, for one pool.
+/// The snapshots and counters that answers are built from. `about` gives them as they are now, for one pool.
 #[derive(Clone, Debug)]
 pub struct Sources {
     /// This replica's name.

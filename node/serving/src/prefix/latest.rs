@@ -94,7 +94,7 @@ impl LatestSightings {
         self.clear_where(|seen| Arc::ptr_eq(seen, sighting.details()));
     }
 
-    /// Drops sightings older than [`AGE_MAX`].
+    /// Drops sightings older than `AGE_MAX`.
     pub fn expire(&self, now: Instant) {
         self.clear_where(|seen| is_old(seen, now));
     }

@@ -1,7 +1,7 @@
 //! The requests of this replica that wait, for its connections and for gossip.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering},
@@ -79,7 +79,7 @@ struct WaitingRequests {
     elsewhere: BTreeMap<u64, QueueTallies>,
     /// The starts of replicas that have stopped since all were heard, and leave their share to the others.
     left: BTreeSet<u64>,
-    replies: HashMap<QueueTicket, WaitingReply>,
+    replies: BTreeMap<QueueTicket, WaitingReply>,
 }
 
 #[derive(Debug)]
@@ -140,7 +140,7 @@ impl RequestQueue {
                 queue,
                 elsewhere: BTreeMap::new(),
                 left: BTreeSet::new(),
-                replies: HashMap::new(),
+                replies: BTreeMap::new(),
             }),
             running: RunningRequests::default(),
             due: Notify::new(),
