@@ -406,7 +406,9 @@ impl Forming {
         let led = self.visible.led_elsewhere()?;
         let timeouts = &self.settings.timeouts;
         let leads = self.led.as_ref() == Some(&self.settings.name);
-        let wait = match self.held.compare(self.record.cluster()?, led.cluster)? {
+        // Without a state, its log is still opening, or its leader left before the first entry.
+        let rank = self.held.compare(self.record.cluster()?, led.cluster);
+        let wait = match rank.unwrap_or(ClusterRank::Kept) {
             ClusterRank::GivenUp if leads || self.record.inside().is_none() => Duration::ZERO,
             // Another leader of its own log may come, and joins with all of that.
             ClusterRank::GivenUp => timeouts.settle,

@@ -24,16 +24,18 @@ fn a_seed_makes_one_history() {
 }
 
 /// Seeds that broke a promise, and what was wrong.
-const REGRESSIONS: [(u64, &str); 15] = [
+const REGRESSIONS: [(u64, &str); 17] = [
     (2, "replicas that were fewer than before did not form a cluster again"),
     (57, "a replica without a leader forgot the sightings of model servers that had restarted"),
     (61, "a log that began without endpoints refused the sightings that an older log still had"),
     (63, "a replica that started again as the leader did not apply what was committed"),
     (86, "a leader that lost entries on its way down gave their positions to others"),
+    (140, "a replica whose leader left before the first entry never joined the other cluster"),
     (
         149,
         "a sighting was lost whose base only a model server had held that restarted in the newer log",
     ),
+    (275, "a new model server was set aside for one whose load was unknown"),
     (705, "a replica whose disk was full went on to name a leader that was gone"),
     (866, "replicas with empty disks formed a cluster beside one whose disk was full"),
     (1008, "loads that had waited on their way to another replica counted as new"),

@@ -52,6 +52,11 @@ impl HeldStates {
         Self { own, others }
     }
 
+    /// Whether a replica of `cluster` has said what it holds.
+    pub(super) fn knows(&self, cluster: ClusterId) -> bool {
+        self.others.iter().any(|other| other.cluster == cluster)
+    }
+
     /// `None` if one of the states is not known.
     pub(super) fn compare(&self, ours: ClusterId, theirs: ClusterId) -> Option<ClusterRank> {
         let own = self.own.filter(|own| own.cluster == ours)?;

@@ -13,7 +13,7 @@ use crate::identity::{ClusterId, DiskId, LastPosition, ReplicaName};
 pub(super) struct VisiblePeers {
     /// Those of this replica's cluster, and those without one.
     own: BTreeMap<ReplicaName, FormingStatus>,
-    /// Those of other clusters whose state can be compared.
+    /// Those of other clusters whose state is known.
     elsewhere: BTreeMap<ReplicaName, FormingStatus>,
 }
 
@@ -118,9 +118,7 @@ impl PeerFilter<'_> {
             return Some(StatusRefused::SameName { name });
         }
         match (status.cluster(), self.cluster) {
-            (Some(theirs), Some(ours))
-                if theirs != ours && self.held.compare(ours, theirs).is_none() =>
-            {
+            (Some(theirs), Some(ours)) if theirs != ours && !self.held.knows(theirs) => {
                 Some(StatusRefused::OtherCluster { name, theirs, ours })
             }
             (_, _) => None,
