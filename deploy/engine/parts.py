@@ -2,6 +2,7 @@
 
 import contextlib
 import http.server
+import itertools
 import json
 import os
 import pathlib
@@ -29,9 +30,12 @@ def call(port, path, body=None, headers=()):
         return json.load(response)
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+def free_ports():
+    """Ports below those of outgoing connections, which could take one before its program binds it."""
+    for port in range(20000, 32768):
+        with contextlib.suppress(OSError):
+            socket.create_server(("127.0.0.1", port)).close()
+            yield port
 
 
 class Process:
@@ -90,7 +94,7 @@ class Engine(Process):
 def gateway(options, servers):
     """Runs the example's picker and Envoy for the two ports `servers`. Yields the ports for clients and for operators."""
     folder = pathlib.Path(tempfile.mkdtemp(dir=options.folder))
-    clients, picker, health, admin = (free_port() for _ in range(4))
+    clients, picker, health, admin = itertools.islice(free_ports(), 4)
     ports = {"8080": clients, "9002": picker, "9003": health, "8000": servers[0], "8001": servers[1]}
     for path in "example/epp.yaml", "example/endpoints.yaml", "envoy/envoy.yaml":
         text = re.sub("|".join(ports), lambda found: str(ports[found[0]]), (DEPLOY / path).read_text())
