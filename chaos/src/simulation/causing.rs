@@ -296,9 +296,7 @@ impl ClusterSimulation {
             }
             OperatorMistake::Restore(of) => {
                 self.crash(of).await;
-                // A replica without peers has the only disk of its log.
-                let has_peers = self.replicas[of].has_peers;
-                self.disks_lost += if has_peers { 1 } else { self.replicas.len() };
+                self.disks_lost += 1;
                 let _partly = self.around.disks.restore(&self.replicas[of].directory);
                 self.start(of).await;
             }
