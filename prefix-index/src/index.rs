@@ -47,7 +47,7 @@ use crate::{
 
 pub use digest::Digest;
 pub use lookup::IndexReader;
-pub use snapshot::{Restore, RestoreError, Snapshot, SnapshotChunks};
+pub use snapshot::{HeldChain, Restore, RestoreError, Snapshot, SnapshotChunks};
 pub use snapshot_room::SnapshotRoom;
 
 /// The size of an index.

@@ -30,7 +30,7 @@ pub use hash::{
     HashParamsError, HashVersion,
 };
 pub use index::{
-    Digest, EndpointStatistics, Index, IndexReader, Restore, RestoreError, Snapshot,
+    Digest, EndpointStatistics, HeldChain, Index, IndexReader, Restore, RestoreError, Snapshot,
     SnapshotChunks, SnapshotRoom, Statistics,
 };
 pub use overlay::{Overlay, SIGHTED_BLOCKS_MAX, Sighted};

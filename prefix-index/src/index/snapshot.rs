@@ -22,6 +22,9 @@ mod restore;
 
 mod wire;
 
+mod chains;
+
+pub use chains::HeldChain;
 pub use frozen::{Snapshot, SnapshotChunks};
 pub use restore::{Restore, RestoreError};
 

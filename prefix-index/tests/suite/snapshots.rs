@@ -1,7 +1,8 @@
 //! Snapshots: canonical, restorable, and proof against damage.
 
 use convoy_prefix_index::{
-    Command, Digest, Held, Index, Origin, Outcome, Restore, RestoreError, Sequence, Stamp,
+    BlockHash, Command, Digest, Held, HeldChain, Index, Origin, Outcome, Parameters, Restore,
+    RestoreError, Sequence, Stamp,
 };
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -260,4 +261,38 @@ fn no_content_is_trusted() {
             assert_eq!(bytes(&accepted)[16..], payload[..], "accepted, so canonical");
         }
     });
+}
+
+#[test]
+fn the_chains_of_a_snapshot_give_an_empty_index_the_same_holdings() {
+    for_seeds("the_chains_of_a_snapshot_give_an_empty_index_the_same_holdings", 20, |seed| {
+        let (mut history, _, index) = after(SMALL, seed, 300);
+        let roomy = Parameters { memberships_max: 10_000, ..index.parameters().clone() };
+        let mut filled = Index::new(roomy);
+        for (endpoint, ..) in index.endpoints() {
+            filled.apply(&Command::Joined { endpoint, replaces: None, capacity_blocks: 10_000 });
+        }
+        let chains: Vec<_> = index.snapshot().chains().collect();
+        assert!(chains.is_sorted_by(|first, next| next.stamp <= first.stamp));
+        for (number, HeldChain { endpoint, stamp, base, hashes }) in (1..).zip(chains) {
+            let (origin, sequence) = (Origin { replica: 1, start: 1 }, Sequence(number));
+            let told = hashes.len() as u32;
+            let held = Held { endpoint, base, hashes, stamp, origin, sequence };
+            let outcome = filled.apply(&Command::Held(held));
+            assert!(matches!(outcome, Outcome::Held { added, .. } if added == told), "{outcome:?}");
+        }
+        let memberships = |index: &Index| index.reader().statistics().memberships;
+        assert_eq!(memberships(&filled), memberships(&index));
+        for _ in 0..100 {
+            let chain = history.chain();
+            assert_eq!(depths(&filled, &chain), depths(&index, &chain));
+        }
+    });
+}
+
+/// How many blocks of `chain` each endpoint holds, in the order of endpoints.
+fn depths(index: &Index, chain: &[BlockHash]) -> Vec<u32> {
+    let mut by_slot = vec![0; index.reader().slots()];
+    index.reader().depths(chain, &mut by_slot);
+    index.endpoints().map(|(_, slot, _)| by_slot[slot.0 as usize]).collect()
 }

@@ -22,17 +22,17 @@ use crate::{BlockHash, Digest, Endpoint, Origin, Parameters, Sequence, Stamp};
 pub struct Snapshot {
     parameters: Parameters,
     digest: Digest,
-    endpoints: Vec<FrozenEndpoint>,
+    pub(super) endpoints: Vec<FrozenEndpoint>,
     origins: Vec<(Origin, Sequence)>,
     stored: SnapshotRoom,
 }
 
 #[derive(Debug)]
-struct FrozenEndpoint {
-    endpoint: Endpoint,
-    slot: u32,
+pub(super) struct FrozenEndpoint {
+    pub(super) endpoint: Endpoint,
+    pub(super) slot: u32,
     capacity_blocks: u32,
-    leaves: Heap,
+    pub(super) leaves: Heap,
     pending: Vec<(BlockHash, Stamp)>,
 }
 
@@ -103,16 +103,22 @@ impl Snapshot {
         list.iter().map(|&word| Holder::unpack(word))
     }
 
+    /// How many blocks of a run the endpoint in `slot` holds.
+    pub(super) fn held_blocks(&self, run: RunId, slot: u32) -> u32 {
+        let mut holders = self.holders(self.run(run));
+        holders.find(|holder| holder.slot == slot).map_or(0, |holder| holder.len)
+    }
+
     fn cell(&self, cell: CellId) -> &FrozenCell {
         self.stored.cells.get(cell as usize).expect("cells link to cells")
     }
 
-    fn run(&self, run: RunId) -> &FrozenRun {
+    pub(super) fn run(&self, run: RunId) -> &FrozenRun {
         self.stored.runs.get(run as usize).expect("cells and runs link to runs")
     }
 
     /// Appends the names of a run's first `len` blocks.
-    fn names(&self, run: RunId, len: u32, names: &mut Vec<u64>) {
+    pub(super) fn names(&self, run: RunId, len: u32, names: &mut Vec<u64>) {
         let start = names.len();
         let FrozenRun { tail, len: all, .. } = *self.run(run);
         let mut cell = tail;
@@ -181,9 +187,7 @@ impl RunTree {
         let mut leaves = Vec::new();
         for (number, endpoint) in (0u32..).zip(&snapshot.endpoints) {
             for (stamp, run) in endpoint.leaves.leaves() {
-                let mut holders = snapshot.holders(snapshot.run(run));
-                let share = holders.find(|holder| holder.slot == endpoint.slot);
-                leaves.push((run, share.map_or(0, |share| share.len), number, stamp));
+                leaves.push((run, snapshot.held_blocks(run, endpoint.slot), number, stamp));
             }
         }
         leaves.sort_unstable();

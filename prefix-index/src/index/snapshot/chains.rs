@@ -1,0 +1,48 @@
+//! The holdings of a snapshot as chains, which another index takes as commands.
+
+use std::{cmp::Reverse, collections::HashMap};
+
+use super::{super::view::RunId, Snapshot};
+use crate::{BlockHash, Endpoint, Stamp};
+
+/// A chain that an endpoint holds, up to a leaf.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldChain {
+    pub endpoint: Endpoint,
+    /// When it was last used.
+    pub stamp: Stamp,
+    /// The last block that it shares with an earlier chain of the same endpoint.
+    pub base: Option<BlockHash>,
+    /// The blocks after `base`, in order.
+    pub hashes: Vec<BlockHash>,
+}
+
+impl Snapshot {
+    /// All holdings, each once, the chain that was used last first.
+    ///
+    /// A chain depends only on earlier ones of its own endpoint. So the chains of any endpoints, up
+    /// to any point, can be added to another index as [`crate::Held`].
+    pub fn chains(&self) -> impl Iterator<Item = HeldChain> {
+        let leaves = self.endpoints.iter().flat_map(|holder| {
+            holder.leaves.leaves().map(move |(stamp, run)| (stamp, holder, run))
+        });
+        let mut leaves: Vec<_> = leaves.collect();
+        leaves.sort_by_key(|&(stamp, ..)| Reverse(stamp));
+        // For an endpoint's slot and a run, the last block of the run that was in a chain.
+        let mut told = HashMap::<(u32, RunId), BlockHash>::new();
+        leaves.into_iter().map(move |(stamp, holder, leaf)| {
+            let (mut run, mut reversed, mut names) = (leaf, Vec::new(), Vec::new());
+            while run != 0 && !told.contains_key(&(holder.slot, run)) {
+                names.clear();
+                self.names(run, self.held_blocks(run, holder.slot), &mut names);
+                let mut blocks = names.iter().rev().copied().filter_map(BlockHash::new).peekable();
+                told.extend(blocks.peek().map(|&last| ((holder.slot, run), last)));
+                reversed.extend(blocks);
+                run = self.run(run).parent;
+            }
+            reversed.reverse();
+            let base = told.get(&(holder.slot, run)).copied();
+            HeldChain { endpoint: holder.endpoint, stamp, base, hashes: reversed }
+        })
+    }
+}
