@@ -279,7 +279,7 @@ async fn a_replica_without_others_leads_at_once_whatever_of_its_disk_is_gone() {
         let (cluster, task) = start();
         eventually("it leads", || cluster.view().led).await;
         cluster.propose(joins(1)).await.unwrap();
-        let (generation, seat) = (cluster.view().generation, seat(directory.path(), 0));
+        let (before, seat) = (cluster.view().cluster, seat(directory.path(), 0));
         stop(&net, vec![(cluster, task)]).await;
         let path = seat.join(part);
         if part == DAMAGED {
@@ -293,7 +293,7 @@ async fn a_replica_without_others_leads_at_once_whatever_of_its_disk_is_gone() {
         let (cluster, task) = start();
         eventually(&format!("it leads without {part:?}"), || cluster.view().led).await;
         let has_snapshot = part.starts_with("log");
-        assert_eq!(cluster.view().generation == generation, has_snapshot, "{part:?}");
+        assert_eq!(cluster.view().cluster == before, has_snapshot, "{part:?}");
         // Otherwise, with peers, it would count as a replica that forgot its votes.
         assert!(!seat.join(DAMAGED).exists());
         stop(&net, vec![(cluster, task)]).await;

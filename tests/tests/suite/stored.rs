@@ -123,33 +123,42 @@ fn tar(directory: &Path, arguments: &[&str]) {
     assert!(status.unwrap().success(), "tar {arguments:?}");
 }
 
-async fn check(name: &str, replicas: usize) {
+/// Unpacks the data directories of `name`, and returns what the previous release found in them.
+fn unpack(name: &str, pool: &Pool) -> Vec<StoredIndex> {
     let [archive, report] = stored(name);
-    let expected: Vec<StoredIndex> = serde_json::from_slice(&fs::read(report).unwrap()).unwrap();
-    let pool = Pool::start().await;
     tar(pool.scratch.path(), &["-xzf", archive.to_str().unwrap()]);
-    let found =
-        pool.stored_indexes(replicas, None, |position, index| *index == expected[position]).await;
-    assert_eq!(found, expected);
-
-    // Together they continue the log. On a busy disk elections are slow, which must not form a new generation here.
-    let mut cluster = pool.replicas(replicas, None, &["--reform-after=10m"]);
-    cluster.start_missing().await.unwrap();
-    let Agreement { generation, memberships, blocks, .. } = cluster.agreed().await.unwrap();
-    let StoredIndex { generation: before, memberships: held, blocks: stored, .. } = &expected[0];
-    assert_eq!((&generation, memberships, blocks), (before, *held, *stored));
+    serde_json::from_slice(&fs::read(report).unwrap()).unwrap()
 }
 
-/// It elects itself again, which adds an entry to those that the previous release applied. The digest covers the
-/// position of the last entry, so it is not the one that the previous release reported.
+/// Starts all replicas, and checks that they go on with the `expected` index. Returns their generation.
+async fn check_together(pool: &Pool, expected: &[StoredIndex]) -> String {
+    // On a busy disk elections are slow, which must not form a new generation here.
+    let mut cluster = pool.replicas(expected.len(), None, &["--reform-after=10m"]);
+    cluster.start_missing().await.unwrap();
+    let Agreement { generation, memberships, blocks, .. } = cluster.agreed().await.unwrap();
+    assert_eq!((memberships, blocks), (expected[0].memberships, expected[0].blocks));
+    // The stored prompts add no block, and others do.
+    for (seed, is_stored) in [(1, true), (100, true), (200, false)] {
+        send_prompts(&cluster, seed).await;
+        assert_eq!(cluster.agreed().await.unwrap().blocks == blocks, is_stored, "seed {seed}");
+    }
+    generation
+}
+
+/// The only voter starts a generation of its own. The digest covers that, so it is not the one that was reported.
 #[tokio::test]
 async fn a_single_replica_finds_the_index_that_the_previous_release_stored() {
-    check("alone", 1).await;
+    let pool = Pool::start().await;
+    check_together(&pool, &unpack("alone", &pool)).await;
 }
 
 #[tokio::test]
 async fn three_replicas_find_the_index_that_the_previous_release_stored() {
-    check("three", 3).await;
+    let pool = Pool::start().await;
+    let expected = unpack("three", &pool);
+    let found = pool.stored_indexes(3, None, |position, index| *index == expected[position]).await;
+    assert_eq!(found, expected);
+    assert_eq!(check_together(&pool, &expected).await, expected[0].generation);
 }
 
 /// Sends prompts through all replicas: some share a prefix, and some continue earlier ones.

@@ -79,8 +79,7 @@ impl<S: Storage> ReplicaDriver<S> {
             let members = raft
                 .with_raft_state(|state| state.membership_state.effective().membership().clone());
             let members = members.await.map_err(|fault| fatal(fault.to_string()))?;
-            let has_others = self.config.peers.is_some() || 1 < members.nodes().count();
-            self.may_be_outdated = has_others && members.voter_ids().eq([seat.id]);
+            self.may_be_outdated = members.voter_ids().eq([seat.id]);
         }
         if self.may_be_outdated {
             // It has applied what is committed. The next round of probes decides how that goes on.
