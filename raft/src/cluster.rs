@@ -24,6 +24,8 @@ mod merger;
 
 mod leader_link;
 
+mod older_index;
+
 mod older_log;
 
 use std::{

@@ -1,132 +1,69 @@
-//! What the log of an older generation has and a newer one lacks, as batches that the newer one can take.
-//!
-//! A sighting names only the blocks that its index did not know, after a base that any endpoint may have held. The newer
-//! index may have forgotten that base, or refuse the sighting that brought it, since that endpoint has restarted. So the
-//! blocks before the base go along, as far as the older log has them. Those that only its snapshot has do not.
+//! The end of an older generation's log, as batches that a newer one can take.
 
-use std::{
-    collections::{HashMap, HashSet},
-    io,
-};
+use std::io;
 
-use convoy_prefix_index::{BlockHash, Origin, Sequence, Stamp};
+use convoy_prefix_index::Stamp;
 use openraft::{
     EntryPayload,
     storage::{RaftLogReader as _, RaftLogStorage},
 };
 
 use crate::{
-    batch::{Batch, BatchBuilder, EndpointChange, Item, ItemRefused, SightedBlocks, SightingItem},
+    batch::{Batch, EndpointChange, Item},
     types::Types,
 };
 
 /// Entries read at once.
 const READ_ENTRIES: u64 = 32;
 
-/// The sightings of a log and the endpoints that joined, before and after the last entry that a newer log has.
+/// The sightings in the last entries of a log, and the endpoints that joined there.
 #[derive(Debug, Default)]
 pub(super) struct OlderLog {
-    common: Vec<Batch>,
-    pub(super) missing: Vec<Batch>,
+    /// The first entry that was read. Those before it may be in a snapshot only.
+    first: Option<u64>,
+    /// Each with the index of its entry.
+    batches: Vec<(u64, Batch)>,
 }
 
 impl OlderLog {
-    /// Reads a log of which the newer one has the entries up to `held`. What is unreadable is lost, which costs cache misses.
-    pub(super) async fn read(log: impl RaftLogStorage<Types>, held: Option<u64>) -> Self {
-        Self::try_read(log, held).await.unwrap_or_else(|fault| {
+    /// Reads the entries after `index`. What is unreadable is lost, which costs cache misses.
+    pub(super) async fn read(log: impl RaftLogStorage<Types>, index: u64) -> Self {
+        Self::try_read(log, index).await.unwrap_or_else(|fault| {
             tracing::error!(%fault, "cannot read an older log; the sightings that only it had are lost");
             Self::default()
         })
     }
 
-    async fn try_read(mut log: impl RaftLogStorage<Types>, held: Option<u64>) -> io::Result<Self> {
+    async fn try_read(mut log: impl RaftLogStorage<Types>, index: u64) -> io::Result<Self> {
         let state = log.get_log_state().await?;
-        let kept = state.last_purged_log_id.map_or(0, |id| id.index + 1);
+        let mut at = state.last_purged_log_id.map_or(index, |id| id.index.max(index)) + 1;
         let end = state.last_log_id.map_or(0, |id| id.index + 1);
         let (mut older, mut reader) = (Self::default(), log.get_log_reader().await);
-        // What both logs have is of use only with something after it.
-        let mut at = if held.is_some_and(|held| end <= held + 1) { end } else { kept };
         while at < end {
             let upto = end.min(at + READ_ENTRIES);
             for entry in reader.try_get_log_entries(at..upto).await? {
+                older.first.get_or_insert(entry.log_id.index);
                 let EntryPayload::Normal(payload) = entry.payload else { continue };
                 let Ok(mut batch) = Batch::decode(&payload.0) else { continue };
                 batch.items.retain(is_known_elsewhere);
-                let is_common = Some(entry.log_id.index) <= held;
-                let part = if is_common { &mut older.common } else { &mut older.missing };
-                part.extend((!batch.items.is_empty()).then_some(batch));
+                if !batch.items.is_empty() {
+                    older.batches.push((entry.log_id.index, batch));
+                }
             }
             at = upto;
         }
         Ok(older)
     }
 
-    /// The missing items, each sighting after the blocks before its base. Those are sightings of `origin`, and go once to
-    /// each endpoint. Takes a while for a long log.
-    pub(super) fn with_bases(self, origin: Origin) -> Vec<Item> {
-        let missing = aged(self.missing);
-        let items = || self.common.iter().chain(&missing).flat_map(|batch| &batch.items);
-        let bases: HashSet<_> = items().filter_map(|item| held_blocks(item)?.1).collect();
-        // For each base, the blocks of a sighting up to it, and the base of that one.
-        let mut pieces = HashMap::new();
-        for (_, base, hashes) in items().filter_map(held_blocks) {
-            for (at, block) in hashes.iter().enumerate().filter(|(_, block)| bases.contains(block))
-            {
-                pieces.insert(*block, (base, hashes.split_at(at + 1).0));
-            }
-        }
-        let (mut all, mut sent, mut sequence) = (Vec::new(), HashSet::new(), 0);
-        for item in missing.iter().flat_map(|batch| &batch.items) {
-            if let Some((&SightingItem { endpoint, age_ms, .. }, mut base, hashes)) =
-                held_blocks(item)
-            {
-                let mut before = Vec::new();
-                while let Some(block) = base
-                    && sent.insert((endpoint, block))
-                    && let Some(&(earlier, hashes)) = pieces.get(&block)
-                {
-                    before.push(SightedBlocks::Held { base: earlier, hashes: hashes.to_vec() });
-                    base = earlier;
-                }
-                for seen in before.into_iter().rev() {
-                    sequence += 1;
-                    let sequence = Sequence(sequence);
-                    all.push(Item::Sighted(SightingItem {
-                        origin,
-                        sequence,
-                        endpoint,
-                        age_ms,
-                        seen,
-                    }));
-                }
-                sent.extend(hashes.last().map(|&last| (endpoint, last)));
-            }
-            all.push(item.clone());
-        }
-        all
+    /// Whether every entry after `index` was read, of a log that has some.
+    pub(super) fn reaches_back_to(&self, index: u64) -> bool {
+        self.first.is_some_and(|first| first <= index + 1)
     }
-}
 
-/// A sighting that adds blocks, its base, and the blocks after that.
-fn held_blocks(item: &Item) -> Option<(&SightingItem, Option<BlockHash>, &[BlockHash])> {
-    let Item::Sighted(sighted) = item else { return None };
-    let SightedBlocks::Held { base, hashes } = &sighted.seen else { return None };
-    Some((sighted, *base, hashes))
-}
-
-/// As few batches as hold `items`, in their order.
-pub(super) fn in_batches(items: impl Iterator<Item = Item>) -> Vec<Batch> {
-    let (mut batches, mut builder, unstamped) =
-        (Vec::new(), BatchBuilder::default(), Stamp::default());
-    for mut item in items {
-        // None is too large, since each was in an entry.
-        while let Err(ItemRefused::Full(refused)) = builder.push(item, unstamped) {
-            batches.push(builder.finish(unstamped));
-            item = *refused;
-        }
+    /// The batches of the entries after `index`.
+    pub(super) fn after(&self, index: u64) -> impl Iterator<Item = &Batch> {
+        self.batches.iter().filter(move |(at, _)| index < *at).map(|(_, batch)| batch)
     }
-    batches.push(builder.finish(unstamped));
-    batches
 }
 
 /// Whether an item means the same in another log of the cluster. A log that has just begun has no endpoints, and refuses

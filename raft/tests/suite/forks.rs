@@ -43,14 +43,9 @@ fn depth(cluster: &Cluster, endpoint: Endpoint, chain: &[BlockHash]) -> usize {
     depths[published.places[&endpoint.address()].1.slot.0 as usize] as usize
 }
 
-/// Writes `common` to the log of two replicas, and cuts them apart until each has a generation. Then writes `given_up`
-/// to the older one and `kept` to the newer one, and lets them become one.
-async fn fork(
-    simulation: &mut Simulation,
-    common: Vec<Item>,
-    given_up: Vec<Item>,
-    kept: Vec<Item>,
-) {
+/// Writes `common` to the log of two replicas, and cuts them apart until each has a generation. Returns the replica with
+/// the older one, and that with the newer one.
+async fn split(simulation: &mut Simulation, common: Vec<Item>) -> (usize, usize) {
     simulation.start_all();
     settle(simulation).await;
     write_each(simulation, 0, common).await;
@@ -63,8 +58,10 @@ async fn fork(
         view.led && all.cluster(voter).view().generation < view.generation
     };
     simulation.eventually(REFORM_TIMEOUT, has_formed).await;
-    write_each(simulation, voter, given_up).await;
-    write_each(simulation, other, kept).await;
+    (voter, other)
+}
+
+async fn merge(simulation: &Simulation) {
     simulation.net.heal();
     simulation.eventually(SETTLE_TIMEOUT, Simulation::is_settled).await;
 }
@@ -84,11 +81,29 @@ fn a_sighting_is_kept_though_the_other_log_has_forgotten_the_blocks_that_it_cont
             let own = [&chain[..2 * third - 1], &chain[2 * third..]].concat();
             given_up.push(held(3, stays, &own, 2 * third - 1));
             let kept = vec![joined(endpoint(1, 2), Some(Incarnation(1)))];
-            fork(&mut simulation, common, given_up, kept).await;
+            let (older, newer) = split(&mut simulation, common).await;
+            write_each(&simulation, older, given_up).await;
+            write_each(&simulation, newer, kept).await;
+            merge(&simulation).await;
             for (_, cluster) in simulation.running() {
                 assert_eq!(depth(cluster, stays, &own), own.len(), "of {blocks} blocks");
                 assert_eq!(depth(cluster, restarts, &own), 0);
             }
         });
     }
+}
+
+#[test]
+fn what_only_the_snapshot_of_the_older_generation_has_is_kept() {
+    simulate(1, 2, async |mut simulation| {
+        let (holder, chain) = (endpoint(1, 1), (0..9).map(hash).collect::<Vec<_>>());
+        let (voter, _) = split(&mut simulation, vec![joined(holder, None)]).await;
+        write_each(&simulation, voter, vec![held(1, holder, &chain, 0)]).await;
+        // The only voter starts with a snapshot and an empty log.
+        simulation.kill(voter).await;
+        simulation.start(voter);
+        simulation.eventually(SETTLE_TIMEOUT, |all| all.cluster(voter).view().led).await;
+        merge(&simulation).await;
+        assert!(simulation.running().all(|(_, cluster)| depth(cluster, holder, &chain) == 9));
+    });
 }

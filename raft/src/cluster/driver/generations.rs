@@ -2,23 +2,24 @@
 
 use std::{error::Error, num::NonZeroU16, path::PathBuf, sync::Arc};
 
-use convoy_prefix_index::{Endpoint, Origin};
+use convoy_prefix_index::Origin;
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 use tracing::Instrument as _;
 
 use super::{OpenSeat, ReplicaDriver, WorkDone};
 use crate::{
-    batch::{Batch, EndpointChange, Formed, Item, SEMANTICS_FIRST},
+    batch::{Batch, Formed, SEMANTICS_FIRST},
     cluster::{
         SharedCluster, Storage,
         data_directory::DataDirectory,
         leader_link::{self, propose_again},
-        older_log::{OlderLog, in_batches},
+        older_index::OlderIndex,
+        older_log::OlderLog,
     },
     forming::{FormingEvent, Offer},
     identity::{ClusterId, DiskId, Generation, ReplicaName, Seat},
-    machine::{Applier, Founder, IndexedEndpoints, LogPosition, Machine, Threads, found},
+    machine::{Applier, Founder, LogPosition, Machine, Threads, found},
     membership::Application,
     transport::LinkError,
     types::{ReplicaId, Types},
@@ -31,10 +32,7 @@ impl<S: Storage> ReplicaDriver<S> {
     /// Writes the store of the generation that was granted.
     pub(super) fn found(&self, offer: &Offer) -> BoxFuture<'static, WorkDone> {
         let generation = offer.grant.generation;
-        let open = || self.current.iter().chain(&self.previous);
-        let has_state = |held: &&OpenSeat<S::Log>| held.published().facts.cluster.is_some();
-        // The older state is kept until the newer log has state.
-        let older = open().find(has_state);
+        let older = self.seat_with_state();
         if self.current.is_some() && older.is_none() {
             tracing::warn!(
                 "the leader was lost before it sent the cluster's state; starting afresh"
@@ -55,7 +53,7 @@ impl<S: Storage> ReplicaDriver<S> {
             name: self.config.name.clone(),
             disk: self.disk(),
             home: self.home.clone(),
-            kept: open().map(|held| held.directory.clone()).collect(),
+            kept: self.open_seats().map(|held| held.directory.clone()).collect(),
             threads: self.config.threads,
         };
         let older = older.map(|held| (held.applier.clone(), held.log.clone()));
@@ -80,7 +78,7 @@ impl<S: Storage> ReplicaDriver<S> {
 
     /// Gets a seat from `leader`, and proposes to it what its log lacks.
     pub(super) fn join(
-        &self,
+        &mut self,
         leader: ReplicaName,
         cluster: ClusterId,
         generation: Generation,
@@ -92,13 +90,13 @@ impl<S: Storage> ReplicaDriver<S> {
         let joined = elsewhere.find(|held| held.cluster == cluster);
         let own = self.shared.held_state();
         let is_understood = joined.zip(own).is_none_or(|(joined, own)| joined.has_names_of(&own));
-        let older = self.current.as_ref().filter(|held| held.seat.generation != generation);
+        let older = self.seat_with_state().filter(|held| held.seat.generation != generation);
         let older = older.filter(|_| is_understood);
-        let older = older.map(|held| {
-            let places = Arc::clone(&held.published().places);
-            (held.log.clone(), held.seat.generation, places)
-        });
+        let older =
+            older.map(|held| (held.applier.clone(), held.log.clone(), held.seat.generation));
         let (shared, timeout) = (Arc::clone(&self.shared), self.config.timing.work);
+        // Another origin in every attempt to join, since the older log may go on between them.
+        let older = older.map(|older| (older, self.config.random.u64(..)));
         async move {
             let applying = leader_link::apply(&shared, &leader, generation, application);
             let seat = match tokio::time::timeout(timeout, applying).await {
@@ -106,8 +104,10 @@ impl<S: Storage> ReplicaDriver<S> {
                 Ok(Ok(_)) | Err(_) => return FormingEvent::Failed.into(),
                 Ok(Err(fault)) => return not_joined(&fault),
             };
-            if let Some((log, from, places)) = older {
-                let offering = propose_missing(&shared, &leader, &seat, log, from, &places);
+            if let Some(((applier, log, from), start)) = older {
+                let older = OlderIndex { applier, log, common: seat.lineage.holds(from) };
+                let origin = Origin { replica: seat.id, start };
+                let offering = propose_missing(&shared, &leader, generation, older, origin);
                 match tokio::time::timeout(timeout, offering).await {
                     Ok(Ok(())) => {}
                     // Another replica may lead by now.
@@ -120,6 +120,15 @@ impl<S: Storage> ReplicaDriver<S> {
             FormingEvent::Seated(seat).into()
         }
         .boxed()
+    }
+
+    fn open_seats(&self) -> impl Iterator<Item = &OpenSeat<S::Log>> {
+        self.current.iter().chain(&self.previous)
+    }
+
+    /// The older state is kept until the newer log has state.
+    fn seat_with_state(&self) -> Option<&OpenSeat<S::Log>> {
+        self.open_seats().find(|held| held.published().facts.cluster.is_some())
     }
 }
 
@@ -159,7 +168,8 @@ impl GenerationStart {
                 let id = machine.fresh_id();
                 let position = LogPosition { term: 0, leader: id, index: last + 1 };
                 machine.reform(formed.generation, Founder { id, name, disk, position })?;
-                (machine, id, OlderLog::read(log, Some(last)).await.missing)
+                let tail = OlderLog::read(log, last).await.after(last).cloned().collect();
+                (machine, id, tail)
             }
         };
         let seat = machine.facts().cluster.as_ref().ok_or("the state has no cluster")?.seat(id);
@@ -170,33 +180,23 @@ impl GenerationStart {
     }
 }
 
-/// Proposes to `leader` what only the log of `generation` has. `places` are the endpoints there.
+/// Proposes to the leader of `generation` what only the older index has.
 async fn propose_missing<L: RaftLogStorage<Types>>(
     shared: &SharedCluster,
     leader: &ReplicaName,
-    seat: &Seat,
-    log: L,
     generation: Generation,
-    places: &IndexedEndpoints,
+    older: OlderIndex<L>,
+    origin: Origin,
 ) -> Result<(), LinkError> {
-    let older = OlderLog::read(log, seat.lineage.holds(generation)).await;
-    if older.missing.is_empty() {
+    let batches = older.missing(origin, shared.links.threads).await.unwrap_or_else(|fault| {
+        tracing::error!(%fault, "cannot read an older index; the sightings that only it had are lost");
+        Vec::new()
+    });
+    if batches.is_empty() {
         return Ok(());
     }
-    // The same in every attempt to join, so that what an earlier one brought is not applied twice.
-    let origin = Origin { replica: seat.id, start: generation.random };
-    let completing = shared.links.threads.run(move || older.with_bases(origin));
-    let missing = completing.await.map_err(|_stops| LinkError::Closed)?;
-    // The leader of a log that has just begun may not have proposed its pool. Sightings of other endpoints are refused.
-    let joined = places.iter().map(|(&address, &(incarnation, place))| {
-        let endpoint = Endpoint::new(address, incarnation);
-        let capacity_blocks = place.capacity_blocks;
-        Item::Endpoint(EndpointChange::Joined { endpoint, replaces: None, capacity_blocks })
-    });
-    let batches = in_batches(joined.chain(missing));
     let (count, timeout) = (batches.len(), shared.timing.answer);
-    let offered = propose_again(&shared.links, leader, seat.generation, &batches, timeout);
-    let taken = offered.await?;
+    let taken = propose_again(&shared.links, leader, generation, &batches, timeout).await?;
     tracing::info!(count, taken, %generation, "proposed again the sightings of an older log");
     Ok(())
 }
