@@ -36,7 +36,7 @@ Usage: cargo chaos COMMAND
 
   simulate [--seeds N] [--from S] [--jobs N] [--mistakes] [--inject PROMISE]
       Runs N histories in simulated time, from seed S on; by default 100 from 0, as many at
-      once as there are processors. Those in which operators make mistakes run with --mistakes, and only they.
+      once as there are processors. --mistakes runs only those in which operators make mistakes.
 
   replay SEED [--inject PROMISE] [--log] [--output json]
       Runs one history, and prints what happened in it. The same seed makes the same history.

@@ -21,13 +21,13 @@ const SEEDS: u64 = 100;
 pub(super) fn run(mut parser: Parser) -> Result<ExitCode, lexopt::Error> {
     let (mut seeds, mut from, mut flags) = (SEEDS, 0_u64, Vec::new());
     let mut jobs = thread::available_parallelism().map_or(1, usize::from);
-    let mut with_mistakes = false;
+    let mut only_mistakes = false;
     while let Some(argument) = parser.next()? {
         match argument {
             Arg::Long("seeds") => seeds = positive(&mut parser, "--seeds")? as u64,
             Arg::Long("from") => from = whole_number(&mut parser, "--from")?,
             Arg::Long("jobs") => jobs = positive(&mut parser, "--jobs")?,
-            Arg::Long("mistakes") => with_mistakes = true,
+            Arg::Long("mistakes") => only_mistakes = true,
             Arg::Long("inject") => {
                 let id = parser.value()?.string()?;
                 injected(&id)?;
@@ -39,7 +39,7 @@ pub(super) fn run(mut parser: Parser) -> Result<ExitCode, lexopt::Error> {
         }
     }
     from.checked_add(seeds).ok_or("--from and --seeds are too large together")?;
-    let all = (from..u64::MAX).filter(|&seed| has_mistakes(seed) == with_mistakes);
+    let all = (from..u64::MAX).filter(|&seed| !only_mistakes || has_mistakes(seed));
     let chosen = all.take(usize::try_from(seeds).unwrap_or(usize::MAX));
     let progress = SeedProgress::new(seeds, &flags);
     let reports = std::env::current_exe().and_then(|program| {

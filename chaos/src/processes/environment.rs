@@ -43,6 +43,8 @@ pub struct ProcessEnvironment {
     proxies: LinkProxies,
     count: usize,
     logs: ReadLogs,
+    /// Promises that were found broken while a fault was caused.
+    breaches: Vec<String>,
 }
 
 impl ProcessEnvironment {
@@ -74,7 +76,7 @@ impl ProcessEnvironment {
             request_interval: REQUEST_INTERVAL,
         };
         let (is_convoy, logs) = (program.is_none(), ReadLogs::default());
-        Ok(Self { deployment, gateway, is_convoy, proxies, count, logs })
+        Ok(Self { deployment, gateway, is_convoy, proxies, count, logs, breaches: Vec::new() })
     }
 
     /// Kills replicas at once, and starts them after `change`. Requests may fail until none is sent to a replica that is
@@ -94,6 +96,21 @@ impl ProcessEnvironment {
         self.deployment.start_missing().await?;
         let losses_until = Some(if serves { noticed_at } else { Instant::now() });
         Ok(FaultEffect { losses_until, ..FaultEffect::default() })
+    }
+
+    /// An opening is over before a signal could hit it reliably, so the count that killed ones leave is written.
+    async fn kill_openings(&mut self, times: u8) -> Result<FaultEffect, DeploymentError> {
+        let (before, all) = (self.deployment.cluster.memberships().await?, 0..self.count);
+        let count = |cluster: &mut TestCluster| {
+            all.clone().try_for_each(|of| cluster.count_killed_openings(of, times))
+        };
+        let effect = self.killed(all.clone(), count).await?;
+        let after = self.deployment.cluster.memberships().await?;
+        // Requests go on, and add a little or evict as much.
+        if after < before / 2 {
+            self.breaches.push(format!("C2: of {before} holdings, {after} are left"));
+        }
+        Ok(effect)
     }
 
     /// Makes the links to one replica, or to all, bad for a while.
@@ -149,6 +166,7 @@ impl FaultTarget for ProcessEnvironment {
         match *fault {
             ProcessFault::Kill(of) => effect = self.killed([of], |_| Ok(())).await?,
             ProcessFault::KillAll => effect = self.killed(0..self.count, |_| Ok(())).await?,
+            ProcessFault::KillOpenings(times) => effect = self.kill_openings(times).await?,
             ProcessFault::LoseDisk(of) => {
                 effect = self.killed([of], |cluster| cluster.wipe(of)).await?;
             }
@@ -216,7 +234,7 @@ impl FaultTarget for ProcessEnvironment {
             return Vec::new();
         }
         let Deployment { cluster, pool, .. } = &mut self.deployment;
-        let mut found = Vec::new();
+        let mut found = std::mem::take(&mut self.breaches);
         for of in 0..self.count {
             found.extend(self.logs.violations(cluster.name(of), pool.directory()));
             let replica = cluster.replica(of).ok();

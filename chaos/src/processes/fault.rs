@@ -8,6 +8,8 @@ pub enum ProcessFault {
     /// SIGKILL.
     Kill(usize),
     KillAll,
+    /// The same, and their data directories say that so many starts after it were killed while they opened the log.
+    KillOpenings(u8),
     /// SIGTERM and a new start, as in a roll-out.
     Restart(usize),
     /// All replicas, one after the other.
@@ -56,6 +58,7 @@ impl ProcessFault {
             Self::RestartServer(random.usize(..servers)),
             Self::BrokenMetrics(random.usize(..servers)),
             Self::Unlist(random.usize(..servers)),
+            Self::KillOpenings(random.u8(7..=9)),
         ];
         on_replicas.into_iter().chain(others).collect()
     }
@@ -63,7 +66,8 @@ impl ProcessFault {
     /// Whether it happens to links between replicas, or to what they store.
     pub(super) fn needs_cluster(self) -> bool {
         match self {
-            Self::LoseDisk(_)
+            Self::KillOpenings(_)
+            | Self::LoseDisk(_)
             | Self::DeleteDisk(_)
             | Self::Isolate(_)
             | Self::Partition
@@ -86,6 +90,9 @@ impl fmt::Display for ProcessFault {
         match self {
             Self::Kill(replica) => write!(f, "replica {replica} is killed"),
             Self::KillAll => write!(f, "all replicas are killed"),
+            Self::KillOpenings(times) => {
+                write!(f, "all replicas are killed, and {times} times while they open their logs")
+            }
             Self::Restart(replica) => write!(f, "replica {replica} is restarted"),
             Self::RollOut => write!(f, "all replicas are restarted, one after the other"),
             Self::Pause(replica, time) => write!(f, "replica {replica} is paused for {time:.1?}"),

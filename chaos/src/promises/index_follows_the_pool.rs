@@ -1,6 +1,8 @@
 //! C4: an endpoint that left the pool leaves the index everywhere.
 
-use super::{Promise, Recovery};
+use convoy_prefix_index::ENDPOINTS_MAX;
+
+use super::{Promise, Recovery, TrialOutcome};
 
 #[derive(Clone, Copy, Debug)]
 pub struct IndexFollowsThePool;
@@ -11,7 +13,7 @@ impl Promise for IndexFollowsThePool {
     }
 
     fn text(&self) -> &'static str {
-        "The index has the endpoints of the pool, and no others, on all replicas"
+        "The index has the endpoints of the pool, up to 4,096, and no others, on all replicas"
     }
 
     fn on_recovery(&mut self, recovery: &Recovery) -> Result<(), String> {
@@ -25,5 +27,22 @@ impl Promise for IndexFollowsThePool {
                 "{name} has {endpoints:?} in its index as they run, and the pool is {pool:?}"
             ))
         })
+    }
+
+    fn on_trial(&mut self, outcome: &TrialOutcome) -> Result<(), String> {
+        let TrialOutcome::LargePool { listed, indexed, idle_entries } = outcome else {
+            return Ok(());
+        };
+        if indexed.iter().any(|&endpoints| endpoints != ENDPOINTS_MAX.min(*listed)) {
+            return Err(format!(
+                "of {listed} endpoints, the replicas have {indexed:?} in their index"
+            ));
+        }
+        if 0 < *idle_entries {
+            return Err(format!(
+                "with {listed} endpoints, an idle log gets {idle_entries} entries a second"
+            ));
+        }
+        Ok(())
     }
 }

@@ -43,6 +43,10 @@ mod roll_outs_keep_the_index;
 
 pub use roll_outs_keep_the_index::RollOutsKeepTheIndex;
 
+mod one_side_leads;
+
+pub use one_side_leads::OneSideLeads;
+
 mod old_loads_are_unknown;
 
 pub use old_loads_are_unknown::OldLoadsAreUnknown;
@@ -71,6 +75,10 @@ mod loads_return;
 
 pub use loads_return::LoadsReturn;
 
+mod matches_fit_prompts;
+
+pub use matches_fit_prompts::MatchesFitPrompts;
+
 mod processes_go_on;
 
 pub use processes_go_on::ProcessesGoOn;
@@ -79,7 +87,7 @@ mod prompts_stay_here;
 
 pub use prompts_stay_here::PromptsStayHere;
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 /// One thing that holds whatever happens.
 pub trait Promise {
@@ -103,6 +111,24 @@ pub trait Promise {
     fn on_recovery(&mut self, _recovery: &Recovery) -> Result<(), String> {
         Ok(())
     }
+
+    /// A change was made on purpose, to look at one thing.
+    fn on_trial(&mut self, _outcome: &TrialOutcome) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// What a trial found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TrialOutcome {
+    /// The files of a newer release that a replica has changed or removed.
+    RolledBack { changed: Vec<PathBuf> },
+    /// What a replica counts as cached at an endpoint that holds a whole prompt.
+    Matched { prompt_tokens: u32, counted_tokens: u32 },
+    /// The most logs with a leader that three replicas had at once, while the network was split.
+    Split { logs: usize },
+    /// The endpoints of the pool and in each replica's index, and the entries of a second without requests.
+    LargePool { listed: usize, indexed: Vec<usize>, idle_entries: u64 },
 }
 
 /// What a gateway got for one request.
@@ -174,12 +200,15 @@ impl PoolRoomObservation {
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaObservation {
     pub name: String,
+    pub running_for: Duration,
     /// The replica has given up, and its process exits.
     pub has_ended: bool,
     /// The generation of the log that it takes part in.
     pub generation: Option<String>,
     /// It has a leader.
     pub is_led: bool,
+    /// It has no peers and a disk that works, so it has nothing to wait for.
+    pub is_on_its_own: bool,
     /// The state after the last entry that it applied.
     pub applied: Option<AppliedState>,
     /// (block, endpoint) pairs in the index.
@@ -263,8 +292,9 @@ pub fn all(configured: &Configured) -> Vec<Box<dyn Promise>> {
         Box::new(IndexIsBounded { memberships_max: configured.memberships_max }),
         Box::new(IndexFollowsThePool),
         Box::new(SightingsReachAll),
-        Box::new(FormsAgain),
+        Box::new(FormsAgain::default()),
         Box::new(RollOutsKeepTheIndex),
+        Box::new(OneSideLeads),
         Box::new(UrgentFirst),
         Box::new(TenantsShare),
         Box::new(RoomIsKept),
@@ -272,6 +302,7 @@ pub fn all(configured: &Configured) -> Vec<Box<dyn Promise>> {
         Box::new(RoomIsUsed::default()),
         Box::new(OldLoadsAreUnknown { age_max: configured.load_age_max }),
         Box::new(LoadsReturn { within: configured.loads_return_within }),
+        Box::new(MatchesFitPrompts),
         Box::new(PickedFromThePool),
         Box::new(PromptsStayHere),
         Box::new(ProcessesGoOn),

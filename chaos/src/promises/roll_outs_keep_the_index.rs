@@ -1,6 +1,6 @@
-//! C7: restarting replicas, or changing their number, loses nothing of the index.
+//! C7: restarting replicas, rolling them back, or changing their number loses nothing of the index.
 
-use super::{KnownSightings, Promise, Recovery};
+use super::{KnownSightings, Promise, Recovery, TrialOutcome};
 
 #[derive(Clone, Copy, Debug)]
 pub struct RollOutsKeepTheIndex;
@@ -11,7 +11,7 @@ impl Promise for RollOutsKeepTheIndex {
     }
 
     fn text(&self) -> &'static str {
-        "Restarting the replicas one by one, or changing their number, loses nothing of the index"
+        "Restarting the replicas one by one, rolling them back, or changing their number loses nothing of the index"
     }
 
     fn on_recovery(&mut self, recovery: &Recovery) -> Result<(), String> {
@@ -20,5 +20,14 @@ impl Promise for RollOutsKeepTheIndex {
             return Ok(());
         }
         Err(format!("of {expected} sightings that were known before, {known} are known"))
+    }
+
+    fn on_trial(&mut self, outcome: &TrialOutcome) -> Result<(), String> {
+        if let TrialOutcome::RolledBack { changed } = outcome
+            && let Some(path) = changed.first()
+        {
+            return Err(format!("{} of a newer release was changed or removed", path.display()));
+        }
+        Ok(())
     }
 }

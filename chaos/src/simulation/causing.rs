@@ -1,13 +1,12 @@
-//! Causes faults and operators' mistakes, and ends them.
+//! Causes faults, and ends them.
 
 use std::{path::Path, time::Duration};
 
-use convoy_simulation::{DiskFaults, MessageFaults, address};
+use convoy_simulation::{DiskFaults, MessageFaults};
 use tokio::time::Instant;
 
 use super::{
-    REPLICAS_MAX,
-    faults::{OperatorMistake, SimulatedFault},
+    faults::SimulatedFault,
     injected_bug::InjectedBug,
     pool::PoolList,
     release::Release,
@@ -15,19 +14,8 @@ use super::{
     world::{BrokenPromise, ClusterSimulation},
 };
 
-const SIZE_FLAG: &str = "--cluster-size=";
-
 /// Between a replica's restart and the next one's.
 const RESTARTED_AFTER: Duration = Duration::from_secs(1);
-
-/// Tells replicas the addresses of all that there may be, as a headless service would, and lets them soon remove those
-/// that are gone.
-pub(super) fn make_scalable(flags: &mut Vec<String>) {
-    let all: Vec<_> =
-        (0..=u8::MAX).take(REPLICAS_MAX).map(|number| address(number).to_string()).collect();
-    flags.retain(|flag| !flag.starts_with("--cluster-peers="));
-    flags.extend([format!("--cluster-peers={}", all.join(",")), "--remove-after=30s".to_owned()]);
-}
 
 impl ClusterSimulation {
     /// Causes a fault, if it changes anything.
@@ -256,121 +244,20 @@ impl ClusterSimulation {
         for address in std::mem::take(&mut self.silent).into_keys() {
             self.traffic.disturbed(address, now);
         }
-        self.traffic.faults_ended();
+        // An endpoint joins the log only once the leader lists it.
         let listed = self.listed();
+        for endpoint in &listed {
+            let lists = |replica: &SimulatedReplica| {
+                replica.pool.get().iter().any(|one| one.key == endpoint.key)
+            };
+            if !self.replicas.iter().all(lists) {
+                self.traffic.disturbed(endpoint.key.address, now);
+            }
+        }
+        self.traffic.faults_ended();
         self.replicas.iter().for_each(|replica| replica.pool.set(listed.clone()));
         self.correct_mistakes().await?;
         self.start_all().await;
-        Ok(())
-    }
-}
-
-/// What operators do.
-impl ClusterSimulation {
-    /// Whether a mistake changes anything.
-    fn is_possible(&self, mistake: OperatorMistake) -> bool {
-        match mistake {
-            OperatorMistake::BackUp(of) => self.replicas[of].directory.exists(),
-            OperatorMistake::Restore(of) => {
-                self.around.disks.has_backup(&self.replicas[of].directory)
-            }
-            OperatorMistake::ExchangeDisks(one, other) => {
-                let exists = |of: usize| self.replicas[of].directory.exists();
-                one != other && exists(one) && exists(other)
-            }
-            OperatorMistake::Correct => self.replicas.iter().any(SimulatedReplica::is_mistaken),
-            OperatorMistake::Rename(_)
-            | OperatorMistake::Readdress(_)
-            | OperatorMistake::MiscountReplicas(..)
-            | OperatorMistake::ForgetPeers(_)
-            | OperatorMistake::ScaleWithout(..)
-            | OperatorMistake::HideState(..) => true,
-        }
-    }
-
-    async fn mistake(&mut self, mistake: OperatorMistake) -> Result<(), BrokenPromise> {
-        match mistake {
-            OperatorMistake::BackUp(of) => {
-                // A file that is being replaced is missing in some backups.
-                let _partly = self.around.disks.back_up(&self.replicas[of].directory);
-            }
-            OperatorMistake::Restore(of) => {
-                self.crash(of).await;
-                self.disks_lost += 1;
-                let _partly = self.around.disks.restore(&self.replicas[of].directory);
-                self.start(of).await;
-            }
-            OperatorMistake::ExchangeDisks(one, other) => self.exchange_disks(one, other).await,
-            OperatorMistake::Rename(of) => {
-                self.crash(of).await;
-                self.replicas[of].rename();
-                self.start(of).await;
-            }
-            OperatorMistake::Readdress(of) => {
-                self.crash(of).await;
-                self.replicas[of].readdress();
-                self.start(of).await;
-            }
-            OperatorMistake::MiscountReplicas(of, count) => {
-                self.stop(of..of + 1).await?;
-                self.replicas[of].own_flags = vec![format!("{SIZE_FLAG}{count}")];
-                self.start(of).await;
-            }
-            OperatorMistake::ForgetPeers(of) => {
-                self.stop(of..of + 1).await?;
-                self.replicas[of].has_peers = false;
-                self.start(of).await;
-            }
-            OperatorMistake::ScaleWithout(of, count) => {
-                self.crash(of).await;
-                self.scale(count).await?;
-            }
-            OperatorMistake::HideState(of, time) => self.hide_state(of, time).await?,
-            OperatorMistake::Correct => self.correct_mistakes().await?,
-        }
-        Ok(())
-    }
-
-    async fn exchange_disks(&mut self, one: usize, other: usize) {
-        self.crash(one).await;
-        self.crash(other).await;
-        self.disks_lost += 2;
-        let [first, second] = [one, other].map(|of| &self.replicas[of].directory);
-        // Both exist: see `is_possible`.
-        let _moved = self.around.disks.exchange(first, second);
-        self.start(one).await;
-        self.start(other).await;
-    }
-
-    /// While the one replica with state is away, new ones begin without it. Three at least, or one alone would wait.
-    async fn hide_state(&mut self, of: usize, time: Duration) -> Result<(), BrokenPromise> {
-        self.crash(of).await;
-        for other in (0..self.replicas.len()).filter(|&other| other != of) {
-            self.lose_disk(other).await;
-        }
-        if self.replicas.len() < 3 {
-            self.disks_lost += 1;
-            self.scale(3).await?;
-        }
-        for other in (0..self.replicas.len()).filter(|&other| other != of) {
-            if self.replicas[other].running.is_none() {
-                self.start(other).await;
-            }
-        }
-        self.pass(time).await?;
-        self.start(of).await;
-        Ok(())
-    }
-
-    /// Restarts every replica whose flags or address are wrong, with the right ones.
-    async fn correct_mistakes(&mut self) -> Result<(), BrokenPromise> {
-        for of in 0..self.replicas.len() {
-            if self.replicas[of].is_mistaken() {
-                self.stop(of..of + 1).await?;
-                self.replicas[of].correct();
-                self.start(of).await;
-            }
-        }
         Ok(())
     }
 }
@@ -379,9 +266,8 @@ impl ClusterSimulation {
 impl ClusterSimulation {
     /// Changes the number of replicas. Those with the highest numbers leave with their disks, as the chart has it; the
     /// others are restarted one by one, since a flag of theirs has changed.
-    async fn scale(&mut self, count: usize) -> Result<(), BrokenPromise> {
-        self.around.flags.retain(|flag| !flag.starts_with(SIZE_FLAG));
-        self.around.flags.push(format!("{SIZE_FLAG}{count}"));
+    pub(super) async fn scale(&mut self, count: usize) -> Result<(), BrokenPromise> {
+        self.around.declared = count;
         let kept = count.min(self.replicas.len());
         self.remove_replicas(kept).await?;
         while self.replicas.len() < count {

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use super::{
     REPLICAS_MAX,
-    faults::{OperatorMistake, SimulatedFault},
+    faults::SimulatedFault,
+    mistakes::OperatorMistake,
     release::{BEFORE_ROLL_OUT, ROLLED_OUT, Release},
 };
 
 /// Whether operators make mistakes in the history of `seed`.
 pub fn has_mistakes(seed: u64) -> bool {
-    Course::of(seed, false) == Course::Mistaken
+    matches!(Course::of(seed, false), Course::Mistaken | Course::Reconfigured)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub(super) enum Course {
     RolledOut,
     /// Operators make mistakes.
     Mistaken,
+    /// They change configurations and releases, too.
+    Reconfigured,
 }
 
 impl Course {
@@ -34,6 +37,7 @@ impl Course {
             // Waits for room would last longer than they may, on a replica that cannot answer.
             0 | 8 if !has_flow_control => Self::Halted,
             14 => Self::RolledOut,
+            3 | 5 | 12 if 48 <= seed % 64 => Self::Reconfigured,
             3 | 5 | 12 => Self::Mistaken,
             _ => Self::Usual,
         }
@@ -46,7 +50,7 @@ impl Course {
 
     /// Whether the number of replicas may change.
     pub(super) fn is_scalable(self) -> bool {
-        matches!(self, Self::Scaled | Self::Mistaken)
+        matches!(self, Self::Scaled | Self::Mistaken | Self::Reconfigured)
     }
 
     /// Draws what happens next to so many replicas and model servers.
@@ -64,12 +68,18 @@ impl Course {
                 let time = Duration::from_millis(random.u64(100..15_000));
                 SimulatedFault::Halt(random.usize(..replicas), time)
             }
-            Self::Mistaken if random.u8(..2) == 0 => {
+            Self::Reconfigured if random.u8(..4) == 0 => {
+                SimulatedFault::Mistake(OperatorMistake::draw_change(random, replicas))
+            }
+            Self::Mistaken | Self::Reconfigured if random.u8(..2) == 0 => {
                 SimulatedFault::Mistake(OperatorMistake::draw(random, replicas))
             }
-            Self::Usual | Self::Scaled | Self::Halted | Self::RolledOut | Self::Mistaken => {
-                SimulatedFault::draw(random, replicas, servers)
-            }
+            Self::Usual
+            | Self::Scaled
+            | Self::Halted
+            | Self::RolledOut
+            | Self::Mistaken
+            | Self::Reconfigured => SimulatedFault::draw(random, replicas, servers),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use convoy_formats::{Api, Scanner};
 use convoy_http2::StreamId;
+use convoy_picking::endpoints::View;
 use convoy_proto::{
     base::{HeaderMap, HeaderValue},
     ext_proc::{
@@ -228,21 +229,35 @@ impl Gateway {
 
     /// Whether the replica believes that `endpoint` holds the whole of `prompt`.
     pub(super) fn knows(&mut self, prompt: &str, endpoint: SocketAddr) -> bool {
-        let Some(prefixes) = &self.context.service.prefixes else { return false };
-        let chunks = [body(prompt)];
-        let mut scanner = Scanner::new(Api::Completions);
-        scanner.feed(&chunks[0]);
-        let Ok(request) = scanner.finish(&chunks) else { return false };
-        let query =
-            PromptQuery { request: Some(&request), model: MODEL, chunks: &chunks, sessions: &[] };
         let view = self.context.service.view.load();
-        prefixes.look_up(&query, &view, clock::now(), &mut self.scratch);
+        self.look_up(prompt, &view);
         // A prompt shorter than a block leaves no sighting.
         let Some(matched) = self.scratch.matched() else { return true };
         let mut members = view.members.iter();
         let position = members.position(|member| member.endpoint.key.address == endpoint);
         let known = position.and_then(|position| matched.matched.get(position).copied());
         known == Some(matched.blocks)
+    }
+
+    /// The tokens that count as cached at an endpoint that holds the whole of `prompt`.
+    pub(super) fn tokens_of_whole_match(&mut self, prompt: &str) -> u32 {
+        self.look_up(prompt, &self.context.service.view.load());
+        let times = if self.bug == Some(InjectedBug::LargerMatches) { 8 } else { 1 };
+        self.scratch.matched().map_or(0, |matched| times * matched.blocks * matched.block_tokens)
+    }
+
+    fn look_up(&mut self, prompt: &str, view: &View) {
+        let chunks = [body(prompt)];
+        let mut scanner = Scanner::new(Api::Completions);
+        scanner.feed(&chunks[0]);
+        let (Some(prefixes), Ok(request)) =
+            (&self.context.service.prefixes, scanner.finish(&chunks))
+        else {
+            unreachable!("every simulated configuration has an index, and the body is JSON")
+        };
+        let query =
+            PromptQuery { request: Some(&request), model: MODEL, chunks: &chunks, sessions: &[] };
+        prefixes.look_up(&query, view, clock::now(), &mut self.scratch);
     }
 }
 

@@ -21,6 +21,8 @@ pub enum InjectedBug {
     NeverForms,
     /// C7: a restart of all replicas costs each its disk, and so does a change of their number.
     LostDisks,
+    /// C8: a leader that is cut off starts anew, without peers.
+    LoneLeader,
     /// F1: a replica does not know what is urgent.
     UnknownObjective,
     /// F2: a tenant counts as many.
@@ -35,6 +37,8 @@ pub enum InjectedBug {
     StaleLoads,
     /// G2: a model server never answers again.
     SilentServer,
+    /// J3: a block counts as eight.
+    LargerMatches,
     /// P1: some requests go elsewhere.
     Strangers,
     /// S2: a prompt is sent to another replica.
@@ -45,7 +49,7 @@ pub enum InjectedBug {
 
 impl InjectedBug {
     /// Every bug, with the promise that it breaks.
-    pub const ALL: [(&str, Self); 19] = [
+    pub const ALL: [(&str, Self); 21] = [
         ("A2", Self::Refusals),
         ("A3", Self::LostAnswers),
         ("C1", Self::CorruptEntry),
@@ -55,6 +59,7 @@ impl InjectedBug {
         ("C5", Self::LostSightings),
         ("C6", Self::NeverForms),
         ("C7", Self::LostDisks),
+        ("C8", Self::LoneLeader),
         ("F1", Self::UnknownObjective),
         ("F2", Self::ManyNames),
         ("F3", Self::LargerRoom),
@@ -62,6 +67,7 @@ impl InjectedBug {
         ("F5", Self::SmallerRoom),
         ("G1", Self::StaleLoads),
         ("G2", Self::SilentServer),
+        ("J3", Self::LargerMatches),
         ("P1", Self::Strangers),
         ("S2", Self::Leak),
         ("S3", Self::DeadActors),

@@ -21,6 +21,10 @@ mod injecting;
 
 mod causing;
 
+mod mistakes;
+
+mod trials;
+
 mod world;
 
 pub use world::BrokenPromise;
@@ -30,6 +34,8 @@ mod injected_bug;
 pub use injected_bug::InjectedBug;
 
 mod replica;
+
+mod peer_listing;
 
 mod gateway;
 
@@ -62,7 +68,7 @@ use std::{
 };
 
 use convoy_prefix_index::HOLDING_BYTES;
-use convoy_simulation::{Disks, NetworkTrace, SimulatedNetwork, address};
+use convoy_simulation::{Disks, NetworkTrace, SimulatedNetwork};
 use convoy_system::clock;
 use memchr::memmem;
 
@@ -70,9 +76,11 @@ use self::{
     course::Course,
     engines::Engines,
     links::PeerRegistry,
+    peer_listing::PeerListing,
     pool::PoolList,
     replica::{SimulatedMachines, SimulatedReplica},
     traffic::SECRET,
+    trials::Trial,
     world::ClusterSimulation,
 };
 use crate::promises::Configured;
@@ -86,6 +94,9 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// For a load to be known after the faults. Scrapers try once a second what fails for long.
 const LOADS_RETURN_WITHIN: Duration = Duration::from_secs(4);
+
+/// Until a silent replica is removed, in histories in which their number changes.
+const REMOVE_AFTER: Duration = Duration::from_secs(30);
 
 /// What became of one seed.
 #[derive(Clone, Debug)]
@@ -151,12 +162,12 @@ async fn simulate(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationO
         if bug == Some(InjectedBug::LargerIndex) { 16 * index_bytes } else { index_bytes };
     // One history in sixteen, or all that are to break its promise.
     let has_flow_control = seed % 16 == 4 || bug.is_some_and(InjectedBug::needs_flow_control);
-    let mut flags = flags(count, &secret, bug);
+    let mut flags = flags(&secret, bug);
     flags.extend(has_flow_control.then(|| flow_control(bug)));
     let course = Course::of(seed, has_flow_control);
-    if course.is_scalable() {
-        causing::make_scalable(&mut flags);
-    }
+    flags.extend(
+        course.is_scalable().then(|| format!("--remove-after={}s", REMOVE_AFTER.as_secs())),
+    );
     let (network, leaks) = (SimulatedNetwork::new(seed), Arc::<Mutex<Vec<String>>>::default());
     let (finder, found) = (memmem::Finder::new(SECRET.as_bytes()).into_owned(), Arc::clone(&leaks));
     network.tap(move |message| {
@@ -165,6 +176,7 @@ async fn simulate(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationO
             found.lock().unwrap_or_else(PoisonError::into_inner).push(place);
         }
     });
+    peer_listing::name_hosts(&network);
     let engines = Engines::new(random.u8(2..7));
     let (disks, peers) = (Disks::default(), PeerRegistry::default());
     let around = SimulatedMachines {
@@ -174,6 +186,12 @@ async fn simulate(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationO
         engines,
         peers,
         flags,
+        listing: if course.is_scalable() {
+            PeerListing::AllAddresses
+        } else {
+            PeerListing::Addresses
+        },
+        declared: count.into(),
         index_bytes_max,
         room_per_server: has_flow_control.then_some(ROOM_PER_SERVER),
         bug,
@@ -183,7 +201,11 @@ async fn simulate(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationO
     let mut world = ClusterSimulation::new(around, replicas, &configured, course, random);
     // Not in all, so that the seeds of the regressions still make the histories that broke promises.
     world.serves_while_stopping = seed.is_multiple_of(4);
-    let ended = live(&mut world, directory.path(), &leaks, is_small).await;
+    let ended = async {
+        live(&mut world, directory.path(), &leaks, is_small).await?;
+        world.end_with(Trial::last(seed, bug)).await
+    };
+    let ended = ended.await;
     let outcome = SimulationOutcome {
         seed,
         broken: ended.err(),
@@ -241,14 +263,10 @@ async fn live(
 }
 
 /// The flags of every replica.
-fn flags(count: u8, secret: &Path, bug: Option<InjectedBug>) -> Vec<String> {
-    let peers: Vec<_> = (0..count).map(|number| address(number).to_string()).collect();
+fn flags(secret: &Path, bug: Option<InjectedBug>) -> Vec<String> {
     let reform = if bug == Some(InjectedBug::NeverForms) { "100h" } else { "10s" };
     vec![
         "--pool-name=simulated".to_owned(),
-        "--cluster-insecure".to_owned(),
-        format!("--cluster-peers={}", peers.join(",")),
-        format!("--cluster-size={count}"),
         format!("--cluster-secret-file={}", secret.display()),
         format!("--reform-after={reform}"),
         "--refresh-metrics-interval=200ms".to_owned(),

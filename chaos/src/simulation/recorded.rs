@@ -28,6 +28,7 @@ use super::{
     entropy,
     links::PeerRegistry,
     memory,
+    peer_listing::PeerListing,
     pool::PoolList,
     release::ROLLED_OUT,
     replica::{SimulatedMachines, SimulatedReplica},
@@ -165,7 +166,7 @@ async fn serve(traffic: &RecordedTraffic, settings: &TrafficSettings) -> io::Res
     fs::write(&secret, format!("{:032x}", settings.seed))?;
     let engine = engine_settings(settings.cache_blocks, settings.attention);
     let servers = BusyServers::new(settings.servers, &engine, settings.claimed_blocks);
-    let mut flags = super::flags(settings.replicas, &secret, None);
+    let mut flags = super::flags(&secret, None);
     flags.push(format!("--refresh-metrics-interval={}", settings.pages_every));
     flags.extend(settings.configuration.as_ref().map(|text| format!("--config-text={text}")));
     let around = SimulatedMachines {
@@ -176,6 +177,8 @@ async fn serve(traffic: &RecordedTraffic, settings: &TrafficSettings) -> io::Res
         room_per_server: None,
         peers: PeerRegistry::default(),
         flags,
+        listing: PeerListing::Addresses,
+        declared: settings.replicas.into(),
         index_bytes_max: 1 << 30,
         bug: None,
         releases: ROLLED_OUT,

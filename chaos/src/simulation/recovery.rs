@@ -35,7 +35,7 @@ pub(super) async fn recover(
     world.inject_after().await;
     let since = Instant::now();
     let loads_known_after = world.until(LOADS_TIMEOUT, ClusterSimulation::knows_loads).await?;
-    let agreed = world.until(AGREE_TIMEOUT, ClusterSimulation::agrees).await?;
+    let agreed = world.until(AGREE_TIMEOUT, ClusterSimulation::has_recovered).await?;
     let agreed_after = agreed.map(|_| since.elapsed());
     let mut recovery = Recovery { agreed_after, loads_known_after, ..Recovery::default() };
     if agreed.is_none() {

@@ -35,6 +35,7 @@ use super::{
     gateway::Gateway,
     injected_bug::InjectedBug,
     links::{PeerRegistry, SimulatedLinks},
+    peer_listing::PeerListing,
     pool::PoolList,
     release::Release,
     sockets::HostDial,
@@ -46,9 +47,6 @@ pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// For each actor to handle the messages that it has, likewise.
 const ACTOR_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The flags that a replica without peers does not have.
-const PEERS_FLAGS: [&str; 3] = ["--cluster-peers", "--cluster-size", "--cluster-insecure"];
-
 /// What all simulated replicas are on.
 #[derive(Clone)]
 pub(super) struct SimulatedMachines {
@@ -58,8 +56,11 @@ pub(super) struct SimulatedMachines {
     /// The way to the metrics pages of model servers.
     pub(super) dial: Arc<dyn Dial>,
     pub(super) peers: PeerRegistry,
-    /// Flags that all have, beside those that name the replica.
+    /// Flags that all have, beside those that name the replica and its peers.
     pub(super) flags: Vec<String>,
+    pub(super) listing: PeerListing,
+    /// The number of replicas that each is told.
+    pub(super) declared: usize,
     /// Smaller than the flag allows, so that a short history fills an index.
     pub(super) index_bytes_max: u64,
     /// Requests that a model server has room for; `None`: replicas have no flow control.
@@ -125,17 +126,17 @@ impl SimulatedReplica {
         }
     }
 
-    fn settings(&self, flags: &[String]) -> Settings {
+    fn settings(&self, around: &SimulatedMachines) -> Settings {
+        let mut flags = around.flags.clone();
+        if self.has_peers {
+            flags.extend(around.listing.flags(around.declared));
+            flags.push(format!("--cluster-advertise={}", self.address));
+        }
+        flags.push(format!("--data-dir={}", self.directory.display()));
         let name_of = |flag: &str| flag.split('=').next().unwrap_or_default().to_owned();
         let replaced: Vec<_> = self.own_flags.iter().map(|flag| name_of(flag)).collect();
-        let is_kept = |flag: &&String| {
-            let name = name_of(flag);
-            !replaced.contains(&name) && (self.has_peers || !PEERS_FLAGS.contains(&&*name))
-        };
-        let advertised = self.has_peers.then(|| format!("--cluster-advertise={}", self.address));
-        let own = [format!("--data-dir={}", self.directory.display())];
-        let own = own.into_iter().chain(advertised).chain(self.own_flags.iter().cloned());
-        let arguments = flags.iter().filter(is_kept).cloned().chain(own).map(Into::into);
+        flags.retain(|flag| !replaced.contains(&name_of(flag)));
+        let arguments = flags.iter().chain(&self.own_flags).map(Into::into);
         let environment = Environment { name: Some(self.name.clone()), ..Environment::default() };
         match command_line::parse(arguments, &environment) {
             Ok(Invocation::Run(settings)) => *settings,
@@ -145,7 +146,9 @@ impl SimulatedReplica {
 
     /// Starts the replica on its disk, whatever is there, with a release that it returns.
     pub(super) async fn start(&mut self, around: &SimulatedMachines) -> Release {
-        let mut settings = self.settings(&around.flags);
+        let mut settings = self.settings(around);
+        around.disks.empty(&self.temporary());
+        settings.cluster.temporary_parents = vec![self.temporary()];
         settings.cluster.index_bytes_max = around.index_bytes_max;
         let plugins = PLUGINS.with_sources(SOURCES);
         let checked = config::load(&settings.configuration, &settings.scraping.overrides, &plugins)
@@ -197,6 +200,7 @@ impl SimulatedReplica {
         let Some(mut running) = self.running.take() else { return Vec::new() };
         self.unplug(around);
         around.disks.crash(&self.directory, random);
+        around.disks.crash(&self.temporary(), random);
         running.kill().await;
         running.gateway.cut_off()
     }
@@ -208,6 +212,11 @@ impl SimulatedReplica {
         self.unplug(around);
         around.disks.release(&self.directory);
         running.gateway.cut_off()
+    }
+
+    /// Where it keeps the log if not in its data directory. Empty at each start, as in a container.
+    fn temporary(&self) -> PathBuf {
+        self.directory.with_extension("tmp")
     }
 
     pub(super) fn rename(&mut self) {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, ops::Range, pin::pin, time::Duration};
 
 use convoy_picking::endpoints::ListedEndpoint;
-use convoy_simulation::{are_one_cluster, describe, last_applied};
+use convoy_simulation::{DiskFaults, are_one_cluster, describe, last_applied};
 use futures_util::future;
 use tokio::time::Instant;
 
@@ -273,7 +273,11 @@ impl ClusterSimulation {
                 has_ended: running.has_ended(),
                 longest_wait: running.gateway.longest_wait(),
                 overtaken_for: running.gateway.overtaken_for(),
+                running_for: running.started_at.elapsed(),
                 is_led: running.log.view().led,
+                is_on_its_own: !replica.has_peers
+                    && running.log.location().problem().is_none()
+                    && self.around.disks.faults(&replica.directory) == DiskFaults::default(),
                 ..ReplicaObservation::default()
             };
             if let Some(applier) = running.log.applier()
@@ -411,6 +415,12 @@ impl ClusterSimulation {
         };
         are_one_cluster(&views, views.len())
             && self.replicas.iter().all(|replica| applied(replica) >= last && is_kept(replica))
+    }
+
+    /// Whether they agree, and know how many they are.
+    pub(super) fn has_recovered(&self) -> bool {
+        let mut views = self.replicas.iter().filter_map(SimulatedReplica::view);
+        self.agrees() && views.all(|view| usize::from(view.declared) == self.replicas.len())
     }
 
     /// What each replica says of the cluster.

@@ -24,18 +24,27 @@ fn a_seed_makes_one_history() {
 }
 
 /// Seeds that broke a promise, and what was wrong.
-const REGRESSIONS: [(u64, &str); 17] = [
+const REGRESSIONS: &[(u64, &str)] = &[
     (2, "replicas that were fewer than before did not form a cluster again"),
+    (12, "two clusters never merged, and a replica without peers waited for a leader"),
+    (19, "a restored replica without peers gave committed positions to other entries"),
+    (35, "a merge lost what only the snapshot of the older generation had"),
+    (37, "one of three replicas voted alone, and both sides of a split had a leader"),
     (57, "a replica without a leader forgot the sightings of model servers that had restarted"),
+    (60, "a replica that was listed under another name counted twice"),
     (61, "a log that began without endpoints refused the sightings that an older log still had"),
     (63, "a replica that started again as the leader did not apply what was committed"),
     (86, "a leader that lost entries on its way down gave their positions to others"),
+    (117, "a prompt counted eight times after a change of blockSizeTokens"),
     (140, "a replica whose leader left before the first entry never joined the other cluster"),
     (
         149,
         "a sighting was lost whose base only a model server had held that restarted in the newer log",
     ),
+    (181, "a rollback deleted a newer release's snapshot"),
+    (259, "with more endpoints than an index has room for, none joined it"),
     (275, "a new model server was set aside for one whose load was unknown"),
+    (325, "a follower on an older copy of its disk never caught up"),
     (705, "a replica whose disk was full went on to name a leader that was gone"),
     (866, "replicas with empty disks formed a cluster beside one whose disk was full"),
     (1008, "loads that had waited on their way to another replica counted as new"),
@@ -55,8 +64,11 @@ const REGRESSIONS: [(u64, &str); 17] = [
 
 #[test]
 fn promises_that_were_broken_once_are_kept() {
-    for (seed, what) in REGRESSIONS {
-        assert_eq!(report(seed, &[]).broken, None, "seed {seed}: {what}");
+    let seeds = REGRESSIONS.iter().map(|&(seed, _)| seed);
+    let reports = run_all(Path::new(PROGRAM), &[], seeds, 2, |_| {}).unwrap();
+    for &(seed, what) in REGRESSIONS {
+        let report = reports.iter().find(|report| report.seed == seed).unwrap();
+        assert_eq!(report.broken, None, "seed {seed}: {what}");
     }
 }
 

@@ -95,6 +95,13 @@ impl Disks {
         let _missing = fs::remove_dir_all(directory);
     }
 
+    /// The same, and leaves the directory.
+    pub fn empty(&self, directory: &Path) {
+        self.wipe(directory);
+        // Whoever needs it reports that it is missing.
+        let _missing = fs::create_dir_all(directory);
+    }
+
     /// Marks the logs below `directory` as closed: their process has ended.
     pub fn release(&self, directory: &Path) {
         self.each(directory, |log| log.is_open = false);

@@ -6,6 +6,10 @@ mod disks;
 
 pub use disks::{DiskFaults, Disks, SimulatedLog};
 
+mod newer_snapshot;
+
+pub use newer_snapshot::NewerSnapshot;
+
 mod network;
 
 pub use network::{MessageFaults, NetworkTrace, SimulatedNetwork};

@@ -32,6 +32,8 @@ pub struct SimulatedNetwork {
 
 struct NetworkConditions {
     hosts: BTreeMap<Address, SimulatedHost>,
+    /// Other names of hosts.
+    aliases: BTreeMap<Address, Address>,
     /// Each of these two finds the other's port closed.
     walls: BTreeSet<(Address, Address)>,
     /// Messages from the first to the second are lost.
@@ -87,6 +89,7 @@ impl SimulatedNetwork {
     pub fn new(seed: u64) -> Self {
         let state = NetworkConditions {
             hosts: BTreeMap::new(),
+            aliases: BTreeMap::new(),
             walls: BTreeSet::new(),
             cuts: BTreeSet::new(),
             halted: BTreeSet::new(),
@@ -112,6 +115,11 @@ impl SimulatedNetwork {
         let host = state.hosts.entry(at).or_insert(SimulatedHost { serve: None, life: 0, side: 0 });
         host.serve = Some(serve);
         host.life += 1;
+    }
+
+    /// Lets calls to `alias` reach the host `at`, as DNS does.
+    pub fn alias(&self, alias: Address, at: Address) {
+        self.state().aliases.insert(alias, at);
     }
 
     /// Ends a host's life. What it still answers is lost.
@@ -245,6 +253,10 @@ impl SimulatedNetwork {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn resolved(&self, to: &Address) -> Address {
+        self.state().aliases.get(to).unwrap_or(to).clone()
+    }
+
     fn show(&self, message: &[u8]) {
         let tap = self.state().tap.clone();
         if let Some(tap) = tap {
@@ -322,7 +334,8 @@ impl Transport for NetworkPort {
         question: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, LinkError>> {
-        let (network, own, to) = (self.network.clone(), self.own.clone(), to.address.clone());
+        let (network, own) = (self.network.clone(), self.own.clone());
+        let to = network.resolved(&to.address);
         let late = LinkError::TimedOut { to: to.to_string(), timeout };
         let asking = async move {
             network.show(&question);
@@ -354,7 +367,8 @@ impl Transport for NetworkPort {
         lane: Lane,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Frames, LinkError>> {
-        let (network, own, to) = (self.network.clone(), self.own.clone(), to.address.clone());
+        let (network, own) = (self.network.clone(), self.own.clone());
+        let to = network.resolved(&to.address);
         async move {
             if network.state().held_up == Some(lane) {
                 return std::future::pending().await;

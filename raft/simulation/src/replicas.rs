@@ -47,9 +47,9 @@ pub fn describe(view: &ClusterView, applied: Option<u64>) -> String {
     };
     let members = view.replicas.iter().map(member).collect::<Vec<_>>().join(" ");
     let generation = view.generation.map(|generation| generation.to_string()).unwrap_or_default();
-    let ClusterView { role, term, led, last, waiting, .. } = view;
+    let ClusterView { role, term, led, last, declared, waiting, .. } = view;
     format!(
         "{role:?} of generation {generation} in term {term}, led: {led}, last {last}, applied {applied:?}, members \
-         {members}, waits for {waiting:?}"
+         {members} of {declared}, waits for {waiting:?}"
     )
 }

@@ -218,10 +218,31 @@ impl TestCluster {
 
     /// Deletes the data directory of a replica that is not running.
     pub fn wipe(&mut self, position: usize) -> Result<(), TestClusterError> {
-        let replica = self.replicas.get(position).filter(|one| one.running.is_none());
-        let directory = replica.ok_or(TestClusterError::Down { position })?.launch.data_directory();
+        let directory = self.idle_data_directory(position)?;
         fs::remove_dir_all(&directory)
             .map_err(|source| TestClusterError::Files { directory, source })
+    }
+
+    /// Leaves in the data directory of a replica that is not running what so many starts do that are killed while they
+    /// open the log.
+    pub fn count_killed_openings(
+        &self,
+        position: usize,
+        times: u8,
+    ) -> Result<(), TestClusterError> {
+        let directory = self.idle_data_directory(position)?;
+        let counted = fs::read_dir(&directory).and_then(|entries| {
+            let mut logs = entries.flatten().map(|seat| seat.path().join("log"));
+            logs.try_for_each(|log| {
+                if log.is_dir() { fs::write(log.join("openings"), [times]) } else { Ok(()) }
+            })
+        });
+        counted.map_err(|source| TestClusterError::Files { directory, source })
+    }
+
+    fn idle_data_directory(&self, position: usize) -> Result<PathBuf, TestClusterError> {
+        let replica = self.replicas.get(position).filter(|one| one.running.is_none());
+        Ok(replica.ok_or(TestClusterError::Down { position })?.launch.data_directory())
     }
 
     /// The status of each running replica; `None` for one that does not answer.
@@ -255,6 +276,17 @@ impl TestCluster {
                 |one: &Option<ClusterReport>| one.as_ref().is_some_and(|one| one.role == "leader");
             let leader = reports.iter().position(leads)?;
             self.running().nth(leader).map(|(position, _)| position)
+        })
+        .await
+    }
+
+    /// Waits until all running replicas have a leader, and returns the size of their largest index.
+    pub async fn memberships(&self) -> Result<u64, TestClusterError> {
+        self.until("a leader for all", |reports| {
+            reports.iter().try_fold(0, |most, one| {
+                let led = one.as_ref().filter(|one| one.leader.is_some())?;
+                Some(led.index.memberships.max(most))
+            })
         })
         .await
     }
