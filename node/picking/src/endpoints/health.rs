@@ -20,6 +20,8 @@ pub struct EndpointHealth {
     standing: AtomicU64,
     /// When it became ready beside others that were; 0 if it did not.
     joined_ms: AtomicU64,
+    /// When its metrics page was last found gone.
+    gone_ms: AtomicU64,
     /// The moment from which times are counted: that of the first event.
     began_at: OnceLock<Instant>,
     failed: AtomicU64,
@@ -117,6 +119,14 @@ impl EndpointHealth {
             return;
         }
         let now = self.since_began(now);
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        if event == EndpointEvent::PageGone {
+            self.gone_ms.fetch_max(now_ms, Ordering::Relaxed);
+        }
+        // A page that another replica read before may arrive after.
+        if event == EndpointEvent::PageRead && now_ms <= self.gone_ms.load(Ordering::Relaxed) {
+            return;
+        }
         let change = |bits| Some(Standing::from_bits(bits).after(event, now, lot).bits());
         let _always = self.standing.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
     }

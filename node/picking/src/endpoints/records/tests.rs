@@ -189,3 +189,14 @@ fn a_pool_restored_from_a_view_keeps_every_incarnation() {
     assert_eq!(second.apply(PoolEvent::Upserted(listed("c"))), PoolChange::Members);
     assert_eq!(endpoint(&second, "c").slot, 2);
 }
+
+#[test]
+fn a_page_that_was_read_before_it_was_gone_is_no_sign_of_life() {
+    let (mut pool, now) = (pool(&[listed("a")]), convoy_system::clock::now());
+    let in_flight = endpoint(&pool, "a").in_flight.clone();
+    in_flight.health().learn(EndpointEvent::PageGone, now + SECOND, 0);
+    pool.update_load(scraped(&pool, "a", now, Load::default()));
+    assert!(!in_flight.health().admits(now + 2 * SECOND));
+    pool.update_load(scraped(&pool, "a", now + 2 * SECOND, Load::default()));
+    assert!(in_flight.health().admits(now + 2 * SECOND));
+}
