@@ -8,6 +8,7 @@ mod replicas;
 mod rollouts;
 mod scorers;
 mod sessions;
+mod shares;
 mod stages;
 mod usage;
 

@@ -1,0 +1,115 @@
+//! How `cost-scorer` divides many requests among engines that read one prompt after the other.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use convoy_picking::{
+    endpoints::PromptWork,
+    scheduling::fixture::{World, kv_used},
+    speeds::SpeedLearner,
+};
+
+use super::scorer;
+
+const BLOCK_TOKENS: u32 = 64;
+
+/// What an engine at full speed takes for a token.
+const TOKEN_TIME: Duration = Duration::from_micros(40);
+
+struct ReadingPool {
+    world: World,
+    learner: SpeedLearner,
+    engines: Vec<ReadingEngine>,
+}
+
+struct ReadingEngine {
+    /// How many times longer it takes than one at full speed.
+    slowness: u32,
+    /// Each prompt, and when it will have been read.
+    unread: VecDeque<(PromptWork, Instant)>,
+    requests: u32,
+}
+
+impl ReadingPool {
+    fn of(slowness: &[u32]) -> Self {
+        let engine = |&slowness| ReadingEngine { slowness, unread: VecDeque::new(), requests: 0 };
+        Self {
+            world: World::of(&vec![kv_used(0.0); slowness.len()]),
+            learner: SpeedLearner::default(),
+            engines: slowness.iter().map(engine).collect(),
+        }
+    }
+
+    /// Sends a prompt where it costs least, and returns that engine.
+    fn send(&mut self, blocks: u32) -> usize {
+        self.world.prompt = Some((blocks, BLOCK_TOKENS));
+        let (world, mut scores) = (&self.world, vec![0.0; self.engines.len()]);
+        scorer("cost-scorer", "").score(&world.context(), &world.candidates(), &mut scores);
+        // Of equal ones, that with the fewest requests, as a lot would have it in the long run.
+        let rank = |&at: &usize| (scores[at].to_bits(), u32::MAX - self.engines[at].requests);
+        let best = (0..scores.len()).max_by_key(rank).unwrap();
+        let uncached = (blocks - world.matched[best]) * BLOCK_TOKENS;
+        let (work, engine) =
+            (PromptWork::of(uncached, blocks * BLOCK_TOKENS), &mut self.engines[best]);
+        let begins_at = engine.unread.back().map_or(world.now, |&(_, read_at)| read_at);
+        let takes = (Duration::from_millis(10) + TOKEN_TIME * uncached) * engine.slowness;
+        engine.unread.push_back((work, begins_at + takes));
+        engine.requests += 1;
+        world.view.members[best].endpoint.in_flight.reading().started(work, world.now);
+        best
+    }
+
+    fn pass(&mut self, time: Duration) {
+        let world = &mut self.world;
+        world.now += time;
+        for (member, engine) in world.view.members.iter().zip(&mut self.engines) {
+            while let Some((work, at)) = engine.unread.pop_front_if(|(_, at)| *at <= world.now) {
+                member.endpoint.in_flight.reading().read(work, at);
+            }
+        }
+        world.speeds = self.learner.update(&world.view, world.now);
+    }
+
+    fn requests(&self) -> Vec<u32> {
+        self.engines.iter().map(|engine| engine.requests).collect()
+    }
+}
+
+/// Sends 160 questions about a system prompt that the first of eight engines holds, one after each `pause`.
+fn questions(pause: Duration) -> Vec<u32> {
+    let (mut pool, system_blocks) = (ReadingPool::of(&[1; 8]), 32);
+    pool.world.matched[0] = system_blocks;
+    for _ in 0..160 {
+        let picked = pool.send(system_blocks + 1);
+        pool.world.matched[picked] = system_blocks;
+        pool.pass(pause);
+    }
+    pool.requests()
+}
+
+#[test]
+fn a_hot_prefix_stays_where_it_is_while_nobody_waits_for_it() {
+    assert_eq!(questions(Duration::from_millis(20)), [160, 0, 0, 0, 0, 0, 0, 0]);
+}
+
+#[test]
+fn a_hot_prefix_spreads_when_waiting_costs_more_than_reading_it_again() {
+    let requests = questions(Duration::ZERO);
+    assert!(requests.iter().all(|requests| (16..=30).contains(requests)), "{requests:?}");
+}
+
+#[test]
+fn an_engine_at_half_speed_gets_half_the_share_of_another_in_a_busy_pool() {
+    let (mut pool, mut random) = (ReadingPool::of(&[1, 1, 1, 2]), fastrand::Rng::with_seed(1));
+    // A prompt takes 0.1 s on average, so the pool can read 35 a second. It gets 32.
+    for _ in 0..10_000 {
+        pool.send(random.u32(1..70));
+        pool.pass(Duration::from_secs_f64(-(1.0 - random.f64()).ln() / 32.0));
+    }
+    let requests = pool.requests();
+    let share = f64::from(requests[3]) / f64::from(requests[0]);
+    assert!((0.4..0.7).contains(&share), "{requests:?}");
+    assert!(pool.engines.iter().all(|engine| engine.unread.len() < 20), "nothing piles up");
+}
