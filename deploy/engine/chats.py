@@ -27,28 +27,35 @@ class Chats:
     answer: int = 8
     text: str = ENGLISH
 
-    def hold(self, model, ports, admin=None, after_each=lambda turns: None):
-        """Sends requests to `ports` in turn, each for any conversation that awaits no answer. Returns the turns."""
-        system = self.message("system", self.system)
-        idle = [[system, self.message("user", self.document)] for _ in range(self.count)]
+    def hold(self, model, ports, admin=None, after_each=lambda turns: None, seed=None):
+        """Sends requests to `ports` in turn, each for any conversation that awaits no answer. Returns the turns.
+
+        One `seed` gives the same conversations again, and a new `cache_salt` keeps engines from finding them cached.
+        """
+        draws, salt = random.Random(seed or random.random()), uuid.uuid4().hex
+        system = self.message(draws, "system", self.system)
+        idle = []
+        for _ in range(self.count):
+            questions = [self.message(draws, "user", self.question) for _ in range(self.turns - 1)]
+            idle.append(([system, self.message(draws, "user", self.document)], questions))
         ports, running, turns = itertools.cycle(ports), {}, []
         with concurrent.futures.ThreadPoolExecutor(self.at_once) as clients:
             while idle or running:
                 while idle and len(running) < self.at_once:
-                    messages = idle.pop(random.randrange(len(idle)))
-                    body = {"model": model, "messages": messages, "max_tokens": self.answer, "temperature": 0}
-                    running[clients.submit(ask, next(ports), admin, body)] = messages
+                    messages, questions = idle.pop(draws.randrange(len(idle)))
+                    body = {"model": model, "messages": messages, "max_tokens": self.answer, "temperature": 0, "cache_salt": salt}
+                    running[clients.submit(ask, next(ports), admin, body)] = messages, questions
                 ended = next(concurrent.futures.as_completed(running))
                 turns.append(ended.result())
                 after_each(turns)
-                messages = running.pop(ended)
-                if len(messages) < 2 * self.turns:
+                messages, questions = running.pop(ended)
+                if questions:
                     answer = {"role": "assistant", "content": turns[-1].answer}
-                    idle.append([*messages, answer, self.message("user", self.question)])
+                    idle.append(([*messages, answer, questions[0]], questions[1:]))
         return turns
 
-    def message(self, role, letters):
-        start = random.randrange(len(self.text) - letters)
+    def message(self, draws, role, letters):
+        start = draws.randrange(len(self.text) - letters)
         return {"role": role, "content": self.text[start : start + letters]}
 
 

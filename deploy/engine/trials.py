@@ -1,11 +1,12 @@
 """What is measured. Each measurement has a picker of its own, which has learned nothing, and prompts that no engine has seen."""
 
+import random
 import sys
 import time
 from statistics import mean
 
 from chats import CHINESE, Chats
-from parts import failing_server, gateway
+from parts import call, failing_server, gateway
 
 ONE_SYSTEM_PROMPT = Chats(count=16, turns=5, at_once=6)
 OWN_DOCUMENTS = Chats(count=12, turns=5, at_once=6, system=100, document=7000)
@@ -16,13 +17,18 @@ def speed(options, engines):
     model, ports = engines[0].model, [engine.port for engine in engines]
     for name, chats in ("16 chats with one system prompt", ONE_SYSTEM_PROMPT), ("12 chats with 7 KB documents", OWN_DOCUMENTS):
         ratios = []
-        for _ in range(options.rounds):
+        for number in range(options.rounds):
+            seed = random.random()
             with gateway(options, ports) as (port, admin):
-                picked_s, picked = timed(chats, model, [port], admin)
-            robin_s, robin = timed(chats, model, ports)
+                # Both get the same chats, and take turns to be first.
+                ways = {"picked": [port], "robin": ports}
+                order = sorted(ways, reverse=number % 2 == 1)
+                took = {way: timed(chats, model, ways[way], seed=seed) for way in order}
+                picks = call(admin, f"/v1/picks?limit={chats.count * chats.turns}")["picks"]
+            (picked_s, picked), (robin_s, robin) = took["picked"], took["robin"]
             ratios.append(picked_s / robin_s)
-            shares = " and ".join(str(sum(turn.picked == port for turn in picked)) for port in ports)
-            print(f"  {picked_s:.1f} s, {found(picked):.0%} cached, {shares} requests; round robin {robin_s:.1f} s, {found(robin):.0%}")
+            shares = " and ".join(str(sum(pick["endpoint"].endswith(f":{port}") for pick in picks)) for port in ports)
+            print(f"  {picked_s:.1f} s, {found(picked):.0%} cached, {shares} requests; round robin {robin_s:.1f} s, {found(robin):.0%}", flush=True)
         print(f"{name}: {mean(ratios):.2f} of round robin's time", flush=True)
 
 
@@ -90,9 +96,9 @@ def pages(options, engines):
 TRIALS = {trial.__name__: trial for trial in (speed, beliefs, answers, killed, failing, pages)}
 
 
-def timed(chats, *where):
+def timed(chats, *where, seed=None):
     began = time.monotonic()
-    turns = chats.hold(*where)
+    turns = chats.hold(*where, seed=seed)
     if failures := sum(turn.failed for turn in turns):
         sys.exit(f"{failures} of {len(turns)} requests failed; engines have to take prompts of 4,096 tokens")
     return time.monotonic() - began, turns
