@@ -22,15 +22,15 @@
 //! are fewer than the replicas, and **a partition can leave two generations serving side by side until it heals**.
 //! Picks work in both.
 //!
-//! **The higher generation wins.** A replica that sees its leader joins it, and first proposes to it again what its own
-//! log was given since the fork ([`LongWork::Join`]). A replica joins a lower generation only if it has seen no leader
+//! **The higher generation wins.** A replica that sees its leader joins it, and first proposes to it what its own
+//! index has learned since the fork ([`LongWork::Join`]). A replica joins a lower generation only if it has seen no leader
 //! of its own or a higher one for the limit.
 //!
 //! **A log that may have two continuations** is replaced without grants: see [`FormingEvent::Doubted`].
 //!
 //! **Two clusters of one pool become one**, without an operator. Replicas with empty disks form a cluster if no other one
 //! is visible. One that was away may hold another cluster's state, and then two clusters meet. Both sides compare
-//! [`HeldState`]s and agree which one is kept. The leader of the other one joins it and proposes what its log holds; its
+//! [`HeldState`]s and agree which one is kept. The leader of the other one joins it and proposes what its index holds; its
 //! followers elect another leader, which does the same. If the state to be kept has no leader, the other cluster gives
 //! way: its replicas grant a former with that state, though they have a leader. If that does not form, the replicas with
 //! that state join the other cluster after all.

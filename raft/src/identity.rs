@@ -122,8 +122,8 @@ pub struct LastPosition {
     pub index: u64,
 }
 
-/// Generations remembered in a [`Lineage`]. A replica that was away for more gets none of its older sightings back into
-/// the log, which costs cache misses.
+/// Generations remembered in a [`Lineage`]. A replica that was away for more does not know what the newer log lacks,
+/// and proposes all that its index holds.
 const ANCESTORS_MAX: usize = 16;
 
 /// The generations that a generation took over, and how much of each. Oldest first.
@@ -153,6 +153,11 @@ impl Lineage {
     pub fn holds(&self, generation: Generation) -> Option<u64> {
         let found = self.0.iter().find(|ancestor| ancestor.generation == generation);
         found.map(|ancestor| ancestor.last)
+    }
+
+    /// The generation that was taken over last.
+    pub fn parent(&self) -> Option<Ancestor> {
+        self.0.last().copied()
     }
 
     pub fn is_bounded(&self) -> bool {

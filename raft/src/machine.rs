@@ -74,7 +74,7 @@ pub use facts::{
     REPLICAS_MAX,
 };
 pub use files::SnapshotOpenError;
-pub use founding::{FoundError, Founder, found};
+pub use founding::{FirstSnapshot, FoundError, Founder, found};
 pub use outcome::{Applied, ClusterOutcome, ClusterRefusal, ItemOutcome, StopCause, Stopped};
 pub use owner::{ApplyListener, ApplyNotice};
 pub use published::{IndexedEndpoints, MachineReader, PublishedMachine};

@@ -144,11 +144,13 @@ struct WorkDone {
     tail: Vec<Batch>,
     /// Why a replica has not joined. It retries at once, and logs each reason once.
     join_failure: Option<String>,
+    /// The disk has failed. That ends the driver, as when it fails under the log.
+    fault: Option<DriverError>,
 }
 
 impl From<FormingEvent> for WorkDone {
     fn from(event: FormingEvent) -> Self {
-        Self { event, tail: Vec::new(), join_failure: None }
+        Self { event, tail: Vec::new(), join_failure: None, fault: None }
     }
 }
 
@@ -287,6 +289,9 @@ impl<S: Storage> ReplicaDriver<S> {
                 }
                 done = some(&mut self.work) => {
                     self.work = None;
+                    if let Some(fault) = done.fault {
+                        return Err(fault);
+                    }
                     self.tail = done.tail;
                     if let Some(why) = done.join_failure.as_ref().filter(|_| self.join_failure != done.join_failure) {
                         tracing::info!(why, "not joined yet");

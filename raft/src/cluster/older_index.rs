@@ -1,20 +1,21 @@
 //! What the index of an older generation holds and a newer one may lack, as batches that the newer one can take.
 //!
-//! The older log says only since when the two differ. Its entries would not do: some are gone into a snapshot, and a
-//! sighting names only the blocks after a base, which the newer index may have forgotten.
+//! The older log says since when the two differ; if it cannot, everything counts as missing. Its entries would not do: some
+//! are gone into a snapshot, and a sighting names only the blocks after a base, which the newer index may have forgotten. Only
+//! those that were not applied yet go as they are.
 
 use std::io;
 
-use convoy_prefix_index::{HeldChain, Origin, Sequence, Stamp};
+use convoy_prefix_index::{Endpoint, HeldChain, Origin, Sequence, Snapshot, Stamp};
 use openraft::storage::RaftLogStorage;
 
-use super::older_log::OlderLog;
+use super::older_log::{OlderLog, aged};
 use crate::{
     batch::{
         Batch, BatchBuilder, EndpointChange, HELD_HASHES_MAX, Item, ItemRefused, SightedBlocks,
         SightingItem,
     },
-    machine::{Applier, LogPosition, Machine, Threads},
+    machine::{Applier, IndexedEndpoints, Threads},
     types::Types,
 };
 
@@ -31,24 +32,33 @@ pub(super) struct OlderIndex<L> {
 }
 
 impl<L: RaftLogStorage<Types>> OlderIndex<L> {
-    /// The batches to propose, as sightings of `origin`. Copies the index, unless nothing is missing.
-    pub(super) async fn missing(self, origin: Origin, threads: Threads) -> io::Result<Vec<Batch>> {
+    /// The batches to propose, as sightings of `origin`, to a log whose logical `time` this is. Copies the index, unless
+    /// nothing is missing.
+    pub(super) async fn missing(
+        self,
+        origin: Origin,
+        time: Option<Stamp>,
+        threads: Threads,
+    ) -> io::Result<Vec<Batch>> {
         let Self { applier, log, common } = self;
-        let applied = applier.reading().load().applied.map_or(0, |applied| applied.index);
+        let state = applier.reading().load_full();
+        let applied = state.applied.map_or(0, |applied| applied.index);
         let log = OlderLog::read(log, common.map_or(applied, |common| common.min(applied))).await;
         let fork = common.filter(|&common| applied <= common || log.reaches_back_to(common));
         let since = fork.map_or(Some(Stamp::default()), |fork| first_sighting(log.after(fork)));
         let Some(since) = since else { return Ok(Vec::new()) };
-        let mut machine = applier.copy().await?;
-        let restarts = log.after(fork.unwrap_or(0)).flat_map(|batch| &batch.items);
-        let restarts = restarts.filter(|item| matches!(item, Item::Endpoint(_)));
-        let restarts: Vec<_> = restarts.cloned().collect();
+        let (index, time) = (applier.index().await?, time.unwrap_or_default().max(state.time));
+        let fork = fork.unwrap_or(0);
         let listing = move || {
-            catch_up(&mut machine, &log)?;
-            let items = endpoints(&machine).chain(restarts);
-            Ok(in_batches(items.chain(sightings(&machine, since, origin))))
+            // Engines that have restarted since the fork replace their predecessors.
+            let changes = log.after(fork).flat_map(|batch| &batch.items);
+            let joined = changes.filter(|item| matches!(item, Item::Endpoint(_))).cloned();
+            let unapplied = aged(log.after(applied.max(fork)).cloned().collect());
+            let items = endpoints(&state.places).chain(joined);
+            let items = items.chain(sightings(&index, since, time, origin));
+            in_batches(items.chain(unapplied.into_iter().flat_map(|batch| batch.items)))
         };
-        threads.run_io(listing).await
+        threads.run(listing).await
     }
 }
 
@@ -63,32 +73,29 @@ fn first_sighting<'b>(batches: impl Iterator<Item = &'b Batch>) -> Option<Stamp>
     times.min().map(Stamp)
 }
 
-/// Applies the entries that the machine lacks, committed or not. Its positions mean nothing afterwards.
-fn catch_up(machine: &mut Machine, log: &OlderLog) -> io::Result<()> {
-    let Some(applied) = machine.applied() else { return Ok(()) };
-    for (index, batch) in (applied.index + 1..).zip(log.after(applied.index)) {
-        machine.apply(LogPosition { index, ..applied }, batch).map_err(io::Error::other)?;
-    }
-    Ok(())
-}
-
 /// The leader of a log that has just begun may not have proposed its pool, and sightings of other endpoints are refused.
-fn endpoints(machine: &Machine) -> impl Iterator<Item = Item> {
-    machine.endpoints().map(|(endpoint, place)| {
-        let capacity_blocks = place.capacity_blocks;
+fn endpoints(places: &IndexedEndpoints) -> impl Iterator<Item = Item> {
+    places.iter().map(|(&address, &(incarnation, place))| {
+        let (endpoint, capacity_blocks) =
+            (Endpoint::new(address, incarnation), place.capacity_blocks);
         Item::Endpoint(EndpointChange::Joined { endpoint, replaces: None, capacity_blocks })
     })
 }
 
-/// The chains that were used at `since` or later, the latest first.
-fn sightings(machine: &Machine, since: Stamp, origin: Origin) -> Vec<Item> {
-    let (snapshot, mut items, mut blocks) = (machine.index().snapshot(), Vec::new(), 0);
-    for HeldChain { endpoint, stamp, mut base, hashes } in snapshot.chains() {
+/// The chains that were used at `since` or later, the latest first, with their ages at `time`.
+fn sightings(index: &Snapshot, since: Stamp, time: Stamp, origin: Origin) -> Vec<Item> {
+    let (mut items, mut blocks) = (Vec::new(), 0);
+    let chains = index.chains().take_while(|chain| since <= chain.stamp);
+    for HeldChain { endpoint, stamp, mut base, hashes } in chains {
+        let age_ms = u32::try_from(time.0.saturating_sub(stamp.0)).unwrap_or(u32::MAX);
         blocks += hashes.len();
-        if stamp < since || BLOCKS_MAX < blocks {
+        if BLOCKS_MAX < blocks {
+            tracing::info!(
+                age_ms,
+                "of an older index, prompts of this age and above are not taken over"
+            );
             break;
         }
-        let age_ms = u32::try_from(machine.time().0.saturating_sub(stamp.0)).unwrap_or(u32::MAX);
         for piece in hashes.chunks(HELD_HASHES_MAX) {
             let sequence = Sequence(items.len() as u64 + 1);
             let seen = SightedBlocks::Held { base, hashes: piece.to_vec() };

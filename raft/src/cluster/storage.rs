@@ -6,7 +6,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 
 use crate::{
-    store::{self, LogStore, StoreFigures, StoreLocation, StoreSettings},
+    store::{LogStore, StoreFigures, StoreLocation, StoreSettings},
     types::Types,
 };
 
@@ -17,12 +17,6 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Opens the log in `directory`, or creates an empty one.
     fn open(&self, directory: PathBuf) -> BoxFuture<'static, io::Result<OpenedLog<Self::Log>>>;
-
-    /// Declares that logs that were set aside in `directory` gave no votes to other replicas. They no longer count
-    /// against the log that replaced them.
-    fn settle(&self, _directory: PathBuf) -> BoxFuture<'static, io::Result<()>> {
-        std::future::ready(Ok(())).boxed()
-    }
 
     /// The log's engine has started, and has applied again what was committed before.
     fn started(&self, _log: &Self::Log) {}
@@ -69,11 +63,6 @@ impl Storage for OnDisk {
             Ok(OpenedLog { log: opened.store, forgotten: opened.forgotten, is_new: opened.is_new })
         }
         .boxed()
-    }
-
-    fn settle(&self, directory: PathBuf) -> BoxFuture<'static, io::Result<()>> {
-        let settling = tokio::task::spawn_blocking(move || store::home::settle(&directory));
-        settling.map(|settled| settled.map_err(io::Error::other)?).boxed()
     }
 
     fn started(&self, log: &LogStore) {

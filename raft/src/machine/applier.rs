@@ -17,16 +17,21 @@ use std::{
     },
 };
 
+use convoy_prefix_index::{Snapshot, SnapshotRoom};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::{
-    FrozenMachine, LogPosition, Machine, MachineDigest, MachineRestore,
+    FirstSnapshot, FrozenMachine, LogPosition, MachineDigest,
     files::{SnapshotFiles, SnapshotOpenError, Stored},
     owner::{ApplyListener, Owner},
     published::MachineReader,
     transfer::{Incoming, SnapshotData},
 };
-use crate::{panics::lock, types::Entry};
+use crate::{
+    identity::{DiskId, Generation, ReplicaName},
+    panics::lock,
+    types::Entry,
+};
 
 /// Where blocking work is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,18 +169,23 @@ impl Applier {
         self.threads.run_io(move || files.write_aside(frozen)).await
     }
 
-    /// A copy of the machine.
-    pub async fn copy(&self) -> io::Result<Machine> {
-        let (frozen, _) = self.freeze().await?;
-        self.threads
-            .run_io(move || {
-                let mut restore = MachineRestore::new();
-                for chunk in frozen.chunks() {
-                    restore.push(&chunk).map_err(io::Error::other)?;
-                }
-                restore.finish().map_err(io::Error::other)
-            })
-            .await
+    /// A copy of the index.
+    pub async fn index(&self) -> io::Result<Snapshot> {
+        Ok(self.freeze().await?.0.into_index())
+    }
+
+    /// A copy of the machine as the first state of `generation`, which the replica `name` founds on `disk`.
+    pub async fn reformed(
+        &self,
+        generation: Generation,
+        name: ReplicaName,
+        disk: DiskId,
+    ) -> io::Result<FirstSnapshot> {
+        let room = self.snapshot_room().await?;
+        let reform = move |owner: &mut Owner| {
+            Some(owner.consistent()?.freeze_reformed(generation, name, disk, room))
+        };
+        self.ask(reform).await?.ok_or_else(inconsistent)?.map_err(io::Error::other)
     }
 
     /// The current snapshot.
@@ -203,12 +213,15 @@ impl Applier {
     }
 
     /// A copy of the machine, and how many bytes of the log since the last snapshot it covers.
-    ///
-    /// The machine pauses for the copy alone: the memory is allocated before.
     async fn freeze(&self) -> io::Result<(FrozenMachine, u64)> {
-        let reader = self.reading.load().reader.clone();
-        let room = self.threads.run(move || reader.snapshot_room()).await?;
+        let room = self.snapshot_room().await?;
         self.ask(|owner| owner.freeze(room)).await?.ok_or_else(inconsistent)
+    }
+
+    /// Memory that is allocated before a copy, so that the machine pauses for the copy alone.
+    async fn snapshot_room(&self) -> io::Result<SnapshotRoom> {
+        let reader = self.reading.load().reader.clone();
+        self.threads.run(move || reader.snapshot_room()).await
     }
 
     /// Writes a snapshot and makes it the current one.

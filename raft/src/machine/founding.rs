@@ -9,13 +9,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use convoy_prefix_index::SnapshotRoom;
+
 use super::{
-    AdmittedReplica, ClusterRefusal, LogPosition, Machine, Membership,
+    AdmittedReplica, ClusterRefusal, FrozenMachine, LogPosition, Machine, Membership,
     files::{SnapshotFiles, SnapshotOpenError},
 };
 use crate::{
     batch::Formed,
-    identity::{DiskId, Generation, ReplicaName},
+    identity::{DiskId, Generation, ReplicaName, Seat},
     types::ReplicaId,
 };
 
@@ -41,14 +43,21 @@ pub enum FoundError {
     Write { directory: PathBuf, source: io::Error },
 }
 
-/// Writes `machine` as the first snapshot in `directory`, durably. Then start an [`super::Applier`] there. Blocks.
-pub fn found(directory: &Path, machine: &Machine) -> Result<(), FoundError> {
+/// The state that a log starts with, and its founder's seat in it.
+#[derive(Debug)]
+pub struct FirstSnapshot {
+    pub seat: Seat,
+    pub frozen: FrozenMachine,
+}
+
+/// Writes the first snapshot to `directory`, durably. Then start an [`super::Applier`] there. Blocks.
+pub fn found(directory: &Path, frozen: FrozenMachine) -> Result<(), FoundError> {
     let (files, before) = SnapshotFiles::open(directory)?;
     let directory = || directory.to_owned();
     if before.is_some() {
         return Err(FoundError::Taken { directory: directory() });
     }
-    let written = files.write(machine.freeze());
+    let written = files.write(frozen);
     written.map(drop).map_err(|source| FoundError::Write { directory: directory(), source })
 }
 
@@ -74,6 +83,33 @@ impl Machine {
         cluster.generation = generation;
         self.begin(founder);
         Ok(())
+    }
+
+    /// A copy of this state as the first of `generation`. The machine stays as it is, and its index is copied once.
+    pub(super) fn freeze_reformed(
+        &mut self,
+        generation: Generation,
+        name: ReplicaName,
+        disk: DiskId,
+        room: SnapshotRoom,
+    ) -> Result<FirstSnapshot, ClusterRefusal> {
+        let before = (self.facts.clone(), self.applied);
+        let (id, last) = (self.fresh_id(), self.applied.map_or(0, |applied| applied.index));
+        let position = LogPosition { term: 0, leader: id, index: last + 1 };
+        self.reform(generation, Founder { id, name, disk, position })?;
+        let first = self.first_snapshot(id, room);
+        (self.facts, self.applied) = before;
+        first
+    }
+
+    /// A copy of a machine that was just formed by the replica `id`.
+    pub fn first_snapshot(
+        &self,
+        id: ReplicaId,
+        room: SnapshotRoom,
+    ) -> Result<FirstSnapshot, ClusterRefusal> {
+        let seat = self.facts.cluster.as_ref().ok_or(ClusterRefusal::NotFormed)?.seat(id);
+        Ok(FirstSnapshot { seat, frozen: self.freeze_in(room) })
     }
 
     /// An id that no replica of this log had.

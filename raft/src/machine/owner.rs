@@ -85,6 +85,11 @@ impl Owner {
         (!self.inconsistent).then(|| (self.machine.freeze_in(room), self.log_bytes))
     }
 
+    /// The machine, for a copy that needs to change it for a moment. `None` if it may be inconsistent.
+    pub(super) fn consistent(&mut self) -> Option<&mut Machine> {
+        (!self.inconsistent).then_some(&mut self.machine)
+    }
+
     /// A snapshot was stored that covers all but the log's last bytes.
     pub(super) fn stored(&mut self, snapshot_bytes: u64, log_bytes_covered: u64) {
         self.snapshot_bytes = snapshot_bytes;

@@ -146,6 +146,10 @@ impl FrozenMachine {
         self.digest
     }
 
+    pub(super) fn into_index(self) -> Snapshot {
+        self.index
+    }
+
     /// The snapshot's bytes, in chunks of at most [`SNAPSHOT_CHUNK_BYTES_MAX`].
     pub fn chunks(self) -> impl Iterator<Item = Vec<u8>> {
         // The index's content is sorted only after the head has been taken.

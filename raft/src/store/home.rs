@@ -10,7 +10,6 @@
 //! <home>/log/answered the last commit that was acknowledged
 //! <home>/log.new/     a log whose creation was not finished
 //! <home>/damaged-<n>/ the last log that was set aside
-//! <home>/settled/     the same, once it no longer counts as forgotten votes
 //! ```
 
 use std::{
@@ -22,7 +21,7 @@ use std::{
 };
 
 use super::{StoreLocation, error::OpenError};
-use crate::disk::{if_present, list, replace_directory, sync_directory};
+use crate::disk::{if_present, list, sync_directory};
 
 const LOCK: &str = "lock";
 
@@ -31,20 +30,11 @@ const OPENINGS: &str = "openings";
 
 pub(crate) const DAMAGED: &str = "damaged-";
 
-/// The name of a set-aside log that no longer counts as forgotten votes.
-const SETTLED: &str = "settled";
-
 /// How the names of temporary directories begin.
 const TEMPORARY: &str = "convoy-";
 
 /// Marks them. An operator's own directory may have such a name, too.
 const MARK: &str = "temporary";
-
-/// Makes logs that were set aside in `directory` no longer count as forgotten votes.
-pub(crate) fn settle(directory: &Path) -> io::Result<()> {
-    let damaged = list(directory, DAMAGED)?;
-    damaged.iter().try_for_each(|log| replace_directory(log, &directory.join(SETTLED)))
-}
 
 /// Openings in a row that did not finish, after which the next ones wait.
 const HASTY_OPENINGS_MAX: u8 = 8;

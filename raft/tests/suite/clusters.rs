@@ -30,15 +30,11 @@ pub(crate) fn has(cluster: &Cluster, port: u16) -> bool {
     published.is_some_and(|published| published.places.contains_key(&([10, 1, 0, 1], port).into()))
 }
 
-fn origin(of: u64) -> Origin {
-    Origin { replica: of, start: 1 }
-}
-
 /// A batch in which an origin saw the endpoint of port 1 hold a block.
 pub(crate) fn sighted(of: u64) -> Bytes {
     let endpoint = Endpoint::new(([10, 1, 0, 1], 1).into(), Incarnation(1));
     let seen = SightedBlocks::Held { base: None, hashes: vec![BlockHash::new(of).unwrap()] };
-    let (origin, sequence) = (origin(of), Sequence(1));
+    let (origin, sequence) = (Origin { replica: of, start: 1 }, Sequence(1));
     let sighted = SightingItem { origin, sequence, endpoint, age_ms: 0, seen };
     Batch { stamp: Stamp(2), items: vec![Item::Sighted(sighted)] }.encode().unwrap()
 }
@@ -259,8 +255,8 @@ fn both_sides_of_a_partition_serve_and_the_newer_generation_wins() {
             simulation.net.heal();
             simulation.eventually(SETTLE_TIMEOUT, Simulation::is_settled).await;
             for (_, cluster) in simulation.running() {
-                let origins = cluster.published().unwrap().origins.clone();
-                assert!([10, 11].iter().all(|&of| origins.contains(&origin(of))), "{origins:?}");
+                let held = cluster.published().unwrap().reader.statistics().memberships;
+                assert_eq!(held, 2, "the block of each side");
             }
         });
     });

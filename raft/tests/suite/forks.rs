@@ -1,5 +1,7 @@
 //! Sightings that only the log of a generation has which is given up for another.
 
+use std::time::Duration;
+
 use convoy_prefix_index::{BlockHash, Endpoint, Incarnation, Origin, Sequence};
 use convoy_raft::{
     batch::{Batch, EndpointChange, HELD_HASHES_MAX, Item, SightedBlocks, SightingItem},
@@ -105,5 +107,23 @@ fn what_only_the_snapshot_of_the_older_generation_has_is_kept() {
         simulation.eventually(SETTLE_TIMEOUT, |all| all.cluster(voter).view().led).await;
         merge(&simulation).await;
         assert!(simulation.running().all(|(_, cluster)| depth(cluster, holder, &chain) == 9));
+    });
+}
+
+#[test]
+fn what_a_replica_brings_back_is_as_old_as_its_absence() {
+    simulate(1, 2, async |mut simulation| {
+        let (holder, chain) = (endpoint(1, 1), [hash(1)]);
+        let (older, newer) = split(&mut simulation, vec![joined(holder, None)]).await;
+        write_each(&simulation, older, vec![held(1, holder, &chain, 0)]).await;
+        simulation.kill(older).await;
+        simulation.pass(Duration::from_mins(5)).await;
+        write_each(&simulation, newer, vec![joined(endpoint(2, 1), None)]).await;
+        simulation.start(older);
+        merge(&simulation).await;
+        let published = simulation.cluster(newer).published().unwrap();
+        let held = published.reader.endpoint(published.places[&holder.address()].1.slot).unwrap();
+        let age = Duration::from_millis(published.time.0 - held.oldest.unwrap().0);
+        assert!(Duration::from_mins(3) < age, "{age:?}");
     });
 }

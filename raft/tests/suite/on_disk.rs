@@ -21,7 +21,7 @@ use convoy_raft::{
 use convoy_simulation::SimulatedNetwork;
 use tokio::task::JoinHandle;
 
-use crate::clusters::joins;
+use crate::clusters::{has, joins};
 
 const COUNT: u16 = 3;
 /// Less than the minute after which a cluster forms again without a leader.
@@ -257,6 +257,30 @@ async fn what_a_newer_version_wrote_is_left_as_it_is() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_replica_that_cannot_write_its_first_snapshot_blames_the_disk_and_loses_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let net = SimulatedNetwork::new(0);
+    let running = vec![run_with(None, &net, directory.path(), 0)];
+    eventually("it leads", || running[0].0.view().led).await;
+    running[0].0.propose(joins(1)).await.unwrap();
+    stop(&net, running).await;
+    // No directory of this name can be removed to make room.
+    let obstacle = directory.path().join("epp-0/seat-0");
+    fs::write(&obstacle, "").unwrap();
+
+    let merger = Merger::new(now);
+    let (cluster, driver) = start(config(None, &net, directory.path(), 0, &merger)).unwrap();
+    let fault = driver.run.await.unwrap_err();
+    assert!(fault.is_of_disk(), "{fault:?}");
+    assert!(has(&cluster, 1), "picks have the index meanwhile");
+
+    fs::remove_file(obstacle).unwrap();
+    let (cluster, task) = run_with(None, &net, directory.path(), 0);
+    eventually("it leads again", || cluster.view().led && has(&cluster, 1)).await;
+    stop(&net, vec![(cluster, task)]).await;
+}
+
 /// The name of a log that was set aside.
 const DAMAGED: &str = "log/damaged-1";
 
@@ -279,7 +303,7 @@ async fn a_replica_without_others_leads_at_once_whatever_of_its_disk_is_gone() {
         let (cluster, task) = start();
         eventually("it leads", || cluster.view().led).await;
         cluster.propose(joins(1)).await.unwrap();
-        let (before, seat) = (cluster.view().cluster, seat(directory.path(), 0));
+        let seat = seat(directory.path(), 0);
         stop(&net, vec![(cluster, task)]).await;
         let path = seat.join(part);
         if part == DAMAGED {
@@ -293,9 +317,11 @@ async fn a_replica_without_others_leads_at_once_whatever_of_its_disk_is_gone() {
         let (cluster, task) = start();
         eventually(&format!("it leads without {part:?}"), || cluster.view().led).await;
         let has_snapshot = part.starts_with("log");
-        assert_eq!(cluster.view().cluster == before, has_snapshot, "{part:?}");
-        // Otherwise, with peers, it would count as a replica that forgot its votes.
-        assert!(!seat.join(DAMAGED).exists());
+        let formed = cluster.published().unwrap().facts.cluster.clone().unwrap();
+        assert_eq!(formed.lineage.parent().is_some(), has_snapshot, "{part:?}");
+        // In its seat, it would make this a replica that forgot its votes, once it has peers.
+        let aside = directory.path().join("epp-0/aside-log");
+        eventually("a damaged log is moved", || aside.exists() == (part == DAMAGED)).await;
         stop(&net, vec![(cluster, task)]).await;
     }
 }

@@ -7,7 +7,7 @@ use convoy_raft::{
     batch::{BATCH_BYTES_MAX, Batch, HELD_HASHES_MAX, Item, SightedBlocks, SightingItem},
     identity::{DiskId, Generation},
     machine::{
-        Applier, ApplierStartError, FoundError, Founder, MachineRestoreError, ReceiveError,
+        Applier, ApplierStartError, FirstSnapshot, FoundError, MachineRestoreError, ReceiveError,
         SnapshotData, SnapshotFigures, SnapshotOpenError, TRANSFER_CHUNK_BYTES, Threads, found,
     },
 };
@@ -280,13 +280,15 @@ async fn only_the_latest_snapshots_set_aside_are_kept() {
 async fn a_new_generation_starts_from_what_the_old_one_held() {
     let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let fixture = used(old.path(), 11).await;
-    let mut machine = fixture.applier.copy().await.unwrap();
-    assert_eq!(machine.digest(), fixture.applier.digest().await.unwrap().1);
-    let (id, start) = (machine.fresh_id(), position(500));
-    let founder = Founder { id, name: name(7), disk: DiskId(7), position: start };
-    machine.reform(Generation { number: 2, random: 3 }, founder).unwrap();
+    let before = fixture.applier.digest().await.unwrap();
+    let reformed =
+        || fixture.applier.reformed(Generation { number: 2, random: 3 }, name(7), DiskId(7));
+    let FirstSnapshot { seat, frozen } = reformed().await.unwrap();
+    assert_eq!(fixture.applier.digest().await.unwrap(), before, "the old one stays as it is");
+    let (id, start) = (seat.id, frozen.position().unwrap());
+    assert_eq!(start.index, before.0.unwrap().index + 1);
     let directory = new.path().join("snapshots");
-    found(&directory, &machine).unwrap();
+    found(&directory, frozen).unwrap();
     let mut again = Fixture::open(&directory);
     let (applied, membership) = again.machine.applied_state().await.unwrap();
     assert_eq!(applied, Some(start.into()));
@@ -294,5 +296,6 @@ async fn a_new_generation_starts_from_what_the_old_one_held() {
     let known =
         |fixture: &Fixture| fixture.applier.reading().load().reader.statistics().memberships;
     assert_eq!(known(&again), known(&fixture));
-    assert!(matches!(found(&directory, &machine), Err(FoundError::Taken { .. })));
+    let frozen = reformed().await.unwrap().frozen;
+    assert!(matches!(found(&directory, frozen), Err(FoundError::Taken { .. })));
 }

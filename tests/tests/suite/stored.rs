@@ -142,6 +142,7 @@ async fn check_together(pool: &Pool, expected: &[StoredIndex]) -> String {
         send_prompts(&cluster, seed).await;
         assert_eq!(cluster.agreed().await.unwrap().blocks == blocks, is_stored, "seed {seed}");
     }
+    stop(cluster).await;
     generation
 }
 
@@ -149,7 +150,11 @@ async fn check_together(pool: &Pool, expected: &[StoredIndex]) -> String {
 #[tokio::test]
 async fn a_single_replica_finds_the_index_that_the_previous_release_stored() {
     let pool = Pool::start().await;
-    check_together(&pool, &unpack("alone", &pool)).await;
+    let stored = unpack("alone", &pool);
+    check_together(&pool, &stored).await;
+    // And after a rollback the previous release finds what this one has added.
+    let has_more = |_, index: &StoredIndex| stored[0].blocks < index.blocks;
+    pool.stored_indexes(1, Some(&binaries::previous_epp().unwrap()), has_more).await;
 }
 
 #[tokio::test]

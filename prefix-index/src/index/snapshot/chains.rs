@@ -29,19 +29,19 @@ impl Snapshot {
         let mut leaves: Vec<_> = leaves.collect();
         leaves.sort_by_key(|&(stamp, ..)| Reverse(stamp));
         // For an endpoint's slot and a run, the last block of the run that was in a chain.
-        let mut told = HashMap::<(u32, RunId), BlockHash>::new();
+        let mut listed = HashMap::<(u32, RunId), BlockHash>::new();
         leaves.into_iter().map(move |(stamp, holder, leaf)| {
             let (mut run, mut reversed, mut names) = (leaf, Vec::new(), Vec::new());
-            while run != 0 && !told.contains_key(&(holder.slot, run)) {
+            while run != 0 && !listed.contains_key(&(holder.slot, run)) {
                 names.clear();
                 self.names(run, self.held_blocks(run, holder.slot), &mut names);
                 let mut blocks = names.iter().rev().copied().filter_map(BlockHash::new).peekable();
-                told.extend(blocks.peek().map(|&last| ((holder.slot, run), last)));
+                listed.extend(blocks.peek().map(|&last| ((holder.slot, run), last)));
                 reversed.extend(blocks);
                 run = self.run(run).parent;
             }
             reversed.reverse();
-            let base = told.get(&(holder.slot, run)).copied();
+            let base = listed.get(&(holder.slot, run)).copied();
             HeldChain { endpoint: holder.endpoint, stamp, base, hashes: reversed }
         })
     }

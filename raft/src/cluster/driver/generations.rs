@@ -1,8 +1,8 @@
 //! Starting a generation, and joining one of another leader.
 
-use std::{error::Error, num::NonZeroU16, path::PathBuf, sync::Arc};
+use std::{io, num::NonZeroU16, path::PathBuf, sync::Arc};
 
-use convoy_prefix_index::Origin;
+use convoy_prefix_index::{Origin, SnapshotRoom, Stamp};
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 use tracing::Instrument as _;
@@ -11,7 +11,7 @@ use super::{OpenSeat, ReplicaDriver, WorkDone};
 use crate::{
     batch::{Batch, Formed, SEMANTICS_FIRST},
     cluster::{
-        SharedCluster, Storage,
+        DriverError, SharedCluster, Storage,
         data_directory::DataDirectory,
         leader_link::{self, propose_again},
         older_index::OlderIndex,
@@ -19,7 +19,7 @@ use crate::{
     },
     forming::{FormingEvent, Offer},
     identity::{ClusterId, DiskId, Generation, ReplicaName, Seat},
-    machine::{Applier, Founder, LogPosition, Machine, Threads, found},
+    machine::{Applier, FirstSnapshot, Founder, LogPosition, Machine, Threads, found},
     membership::Application,
     transport::LinkError,
     types::{ReplicaId, Types},
@@ -63,9 +63,10 @@ impl<S: Storage> ReplicaDriver<S> {
             let founded = plan.carry_out(older).instrument(forming);
             match tokio::time::timeout(timeout, founded).await {
                 Ok(Ok((seat, tail))) => WorkDone { tail, ..FormingEvent::Founded(seat).into() },
-                Ok(Err(fault)) => {
-                    tracing::error!(%generation, %fault, "cannot form");
-                    FormingEvent::Failed.into()
+                Ok(Err(source)) => {
+                    let fault =
+                        DriverError::Log { seat: format!("generation {generation}"), source };
+                    WorkDone { fault: Some(fault), ..FormingEvent::Failed.into() }
                 }
                 Err(_) => {
                     tracing::error!(%generation, ?timeout, "forming took too long");
@@ -76,7 +77,7 @@ impl<S: Storage> ReplicaDriver<S> {
         .boxed()
     }
 
-    /// Gets a seat from `leader`, and proposes to it what its log lacks.
+    /// Gets a seat from `leader`, and proposes to it what only this replica's index has.
     pub(super) fn join(
         &mut self,
         leader: ReplicaName,
@@ -113,7 +114,7 @@ impl<S: Storage> ReplicaDriver<S> {
                     // Another replica may lead by now.
                     Ok(Err(fault)) => return not_joined(&fault),
                     Err(_) => {
-                        tracing::warn!(%from, "some sightings that only an older log had are lost");
+                        tracing::warn!(%from, "some sightings that only an older index had are lost");
                     }
                 }
             }
@@ -154,28 +155,26 @@ impl GenerationStart {
     async fn carry_out<L: RaftLogStorage<Types>>(
         self,
         older: Option<(Applier, L)>,
-    ) -> Result<(Seat, Vec<Batch>), Box<dyn Error + Send + Sync>> {
+    ) -> io::Result<(Seat, Vec<Batch>)> {
         let Self { formed, name, disk, home, kept, threads } = self;
-        let (machine, id, tail) = match older {
+        let (FirstSnapshot { seat, frozen }, tail) = match older {
             None => {
                 let position = LogPosition { term: 0, leader: FIRST_ID, index: 0 };
                 let founder = Founder { id: FIRST_ID, name, disk, position };
-                (Machine::formed(&formed, founder)?, FIRST_ID, Vec::new())
+                let machine = Machine::formed(&formed, founder).map_err(io::Error::other)?;
+                let first = machine.first_snapshot(FIRST_ID, SnapshotRoom::default());
+                (first.map_err(io::Error::other)?, Vec::new())
             }
             Some((applier, log)) => {
-                let mut machine = applier.copy().await?;
-                let last = machine.applied().map_or(0, |applied| applied.index);
-                let id = machine.fresh_id();
-                let position = LogPosition { term: 0, leader: id, index: last + 1 };
-                machine.reform(formed.generation, Founder { id, name, disk, position })?;
-                let tail = OlderLog::read(log, last).await.after(last).cloned().collect();
-                (machine, id, tail)
+                let first = applier.reformed(formed.generation, name, disk).await?;
+                // It begins right after the last entry that was applied.
+                let last = first.frozen.position().map_or(0, |position| position.index - 1);
+                (first, OlderLog::read(log, last).await.after(last).cloned().collect())
             }
         };
-        let seat = machine.facts().cluster.as_ref().ok_or("the state has no cluster")?.seat(id);
         let directory = home.snapshots_of(&seat);
         threads.run_io(move || home.remove_others(&kept)).await?;
-        threads.run(move || found(&directory, &machine)).await??;
+        threads.run_io(move || found(&directory, frozen).map_err(io::Error::other)).await?;
         Ok((seat, tail))
     }
 }
@@ -188,7 +187,8 @@ async fn propose_missing<L: RaftLogStorage<Types>>(
     older: OlderIndex<L>,
     origin: Origin,
 ) -> Result<(), LinkError> {
-    let batches = older.missing(origin, shared.links.threads).await.unwrap_or_else(|fault| {
+    let time = shared.time_at(leader).await;
+    let batches = older.missing(origin, time, shared.links.threads).await.unwrap_or_else(|fault| {
         tracing::error!(%fault, "cannot read an older index; the sightings that only it had are lost");
         Vec::new()
     });
@@ -197,6 +197,17 @@ async fn propose_missing<L: RaftLogStorage<Types>>(
     }
     let (count, timeout) = (batches.len(), shared.timing.answer);
     let taken = propose_again(&shared.links, leader, generation, &batches, timeout).await?;
-    tracing::info!(count, taken, %generation, "proposed again the sightings of an older log");
+    tracing::info!(count, taken, %generation, "proposed again the sightings of an older index");
     Ok(())
+}
+
+impl SharedCluster {
+    /// The logical time of `leader`, if it is of this replica's cluster and tells it. The time of a replica that was away
+    /// stands still.
+    async fn time_at(&self, leader: &ReplicaName) -> Option<Stamp> {
+        let held = self.ask_for_state(self.links.destination(leader).ok()?, self.timing.answer);
+        let (held, own) = (held.await?, self.held_state()?);
+        let time = u64::try_from(held.led_for.as_millis()).ok()?;
+        (held.cluster == own.cluster).then_some(Stamp(time))
+    }
 }

@@ -179,10 +179,6 @@ impl<S: Storage> ReplicaDriver<S> {
         if (opened.forgotten || opened.is_new) && !is_alone {
             return Ok(self.give_up_seat(opened.log).await);
         }
-        if opened.forgotten {
-            let settled = self.storage.settle(self.home.log_of(seat)).await;
-            settled.map_err(|source| log_error(seat, source))?;
-        }
         let listener = self.config.merger.observed_by((self.config.listener)());
         let threads = self.config.threads;
         let snapshots = self.home.snapshots_of(seat);
