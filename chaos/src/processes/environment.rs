@@ -107,7 +107,7 @@ impl ProcessEnvironment {
         let effect = self.killed(all.clone(), count).await?;
         let after = self.deployment.cluster.memberships().await?;
         // Requests go on, and add a little or evict as much.
-        if after < before / 2 {
+        if after == 0 || after < before / 10 * 9 {
             self.breaches.push(format!("C2: of {before} holdings, {after} are left"));
         }
         Ok(effect)

@@ -42,6 +42,12 @@ impl Promise for CommitsStay {
                 continue;
             };
             let AppliedState { index, entry, .. } = applied;
+            let is_new = !self.generations.contains_key(generation);
+            if let Some((older, last)) =
+                replica.resumes.as_ref().filter(|_| is_new && !seen.lost_any)
+            {
+                self.check_resumed(older, *last)?;
+            }
             let log = self.generations.entry(generation.clone()).or_default();
             let known = *log.entries.entry(index).or_insert(entry);
             // Terms never fall along a log.
@@ -78,5 +84,18 @@ impl Promise for CommitsStay {
             }
         }
         Ok(())
+    }
+}
+
+impl CommitsStay {
+    /// The only voter goes on in another generation at each start, with all that was committed.
+    fn check_resumed(&self, older: &str, last: u64) -> Result<(), String> {
+        let committed = self.generations.get(older).and_then(|log| log.entries.keys().next_back());
+        match committed {
+            Some(&committed) if last < committed => Err(format!(
+                "the only voter of generation {older} goes on from position {last}, though {committed} was committed"
+            )),
+            Some(_) | None => Ok(()),
+        }
     }
 }

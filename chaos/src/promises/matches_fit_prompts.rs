@@ -1,4 +1,4 @@
-//! J3: no more of a prompt is believed cached than there is.
+//! J3: a prompt that is cached counts as long as it is.
 
 use super::{Promise, TrialOutcome};
 
@@ -11,12 +11,12 @@ impl Promise for MatchesFitPrompts {
     }
 
     fn text(&self) -> &'static str {
-        "A prompt never counts as more cached tokens than it has, whatever `blockSizeTokens` is changed to"
+        "A cached prompt counts as the tokens that it has, whatever `blockSizeTokens` is changed to"
     }
 
     fn on_trial(&mut self, outcome: &TrialOutcome) -> Result<(), String> {
         if let TrialOutcome::Matched { prompt_tokens, counted_tokens } = outcome
-            && prompt_tokens < counted_tokens
+            && prompt_tokens != counted_tokens
         {
             return Err(format!("a prompt of {prompt_tokens} tokens counts as {counted_tokens}"));
         }

@@ -160,6 +160,8 @@ pub enum AnswerOutcome {
 pub struct ClusterObservation {
     pub at: Duration,
     pub replicas: Vec<ReplicaObservation>,
+    /// A disk was lost, or replaced by a copy, since all replicas agreed.
+    pub lost_any: bool,
     /// So many disks were lost since all replicas agreed that they may have been those of a majority.
     pub lost_majority: bool,
     /// For each group of replicas that hear each other, while they have flow control and know who is in it.
@@ -205,6 +207,8 @@ pub struct ReplicaObservation {
     pub has_ended: bool,
     /// The generation of the log that it takes part in.
     pub generation: Option<String>,
+    /// The generation that an only voter has restarted as this one, and the last entry of it that it took over.
+    pub resumes: Option<(String, u64)>,
     /// It has a leader.
     pub is_led: bool,
     /// It has no peers and a disk that works, so it has nothing to wait for.

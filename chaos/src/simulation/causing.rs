@@ -244,17 +244,8 @@ impl ClusterSimulation {
         for address in std::mem::take(&mut self.silent).into_keys() {
             self.traffic.disturbed(address, now);
         }
-        // An endpoint joins the log only once the leader lists it.
-        let listed = self.listed();
-        for endpoint in &listed {
-            let lists = |replica: &SimulatedReplica| {
-                replica.pool.get().iter().any(|one| one.key == endpoint.key)
-            };
-            if !self.replicas.iter().all(lists) {
-                self.traffic.disturbed(endpoint.key.address, now);
-            }
-        }
         self.traffic.faults_ended();
+        let listed = self.listed();
         self.replicas.iter().for_each(|replica| replica.pool.set(listed.clone()));
         self.correct_mistakes().await?;
         self.start_all().await;

@@ -20,7 +20,11 @@ use convoy_epp::{
 };
 use convoy_picking::config::{self, Checked, Discovery};
 use convoy_plugins::PLUGINS;
-use convoy_raft::{cluster::ClusterView, machine::Threads, peers::Address};
+use convoy_raft::{
+    cluster::{ClusterView, RoleView},
+    machine::Threads,
+    peers::Address,
+};
 use convoy_replication::{
     cluster::{ReplicaHost, ReplicatedLog},
     links::PeerLife,
@@ -202,6 +206,8 @@ impl SimulatedReplica {
         around.disks.crash(&self.directory, random);
         around.disks.crash(&self.temporary(), random);
         running.kill().await;
+        // It may have opened another log in its last moment.
+        around.disks.release(&self.directory);
         running.gateway.cut_off()
     }
 
@@ -251,6 +257,10 @@ impl SimulatedReplica {
         let (view, now) = (running.service.view.load(), clock::now());
         let mut members = view.members.iter();
         view.members.len() == servers && members.all(|member| member.load(now, age_max).is_some())
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.view().is_some_and(|view| matches!(view.role, RoleView::Leader | RoleView::Alone))
     }
 
     /// Its view of the cluster, while it runs.

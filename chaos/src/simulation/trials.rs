@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use convoy_picking::{endpoints::ListedEndpoint, settings::TOKEN_BYTES};
 use convoy_prefix_index::ENDPOINTS_MAX;
-use convoy_raft::cluster::RoleView;
 use convoy_simulation::{DiskFaults, NewerSnapshot};
 
 use super::{
@@ -20,7 +19,7 @@ use crate::promises::TrialOutcome;
 const SETTLED_AFTER: Duration = Duration::from_secs(4);
 
 /// How long a split is watched: twice the time after which replicas without a leader form again.
-const SPLIT_S: u64 = 20;
+const SPLIT_TIME: Duration = Duration::from_secs(20);
 
 /// Blocks eight times as large as those that clusters are formed with.
 const LARGER_BLOCKS: &str = "--config-text=apiVersion: llm-d.ai/v1alpha1\nkind: EndpointPickerConfig\nplugins:\n\
@@ -119,6 +118,7 @@ impl ClusterSimulation {
         self.disks_lost += 1;
         let newer = NewerSnapshot::of_all(&self.replicas[of].directory);
         let newer = newer.unwrap_or_else(|error| unreachable!("files in memory: {error}"));
+        assert!(!newer.is_empty(), "every log begins with a snapshot");
         self.start(of).await;
         self.pass(SETTLED_AFTER).await?;
         self.crash(of).await;
@@ -156,7 +156,7 @@ impl ClusterSimulation {
         }
         self.start_all().await;
         let mut logs = 0;
-        for _ in 0..SPLIT_S {
+        for _ in 0..SPLIT_TIME.as_secs() {
             self.pass(Duration::from_secs(1)).await?;
             let views = self.replicas.iter().filter_map(SimulatedReplica::view);
             let led = views.filter(|view| view.led).map(|view| view.generation);
@@ -167,10 +167,7 @@ impl ClusterSimulation {
     }
 
     fn leader(&self) -> Option<usize> {
-        let leads = |replica: &SimulatedReplica| {
-            replica.view().is_some_and(|view| view.role == RoleView::Leader)
-        };
-        self.replicas.iter().position(leads)
+        self.replicas.iter().position(SimulatedReplica::leads)
     }
 
     /// No requests are sent meanwhile, so the log has nothing to say once it has the endpoints.

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, ops::Range, pin::pin, time::Duration};
 
 use convoy_picking::endpoints::ListedEndpoint;
+use convoy_raft::machine::FormedCluster;
 use convoy_simulation::{DiskFaults, are_one_cluster, describe, last_applied};
 use futures_util::future;
 use tokio::time::Instant;
@@ -137,6 +138,7 @@ impl ClusterSimulation {
                 if 0 < self.disks_lost && self.agrees() {
                     self.disks_lost = 0;
                 }
+                self.note_unindexed();
                 let seen = self.observe().await;
                 self.judge(|promise| promise.on_observation(&seen))?;
             }
@@ -256,6 +258,23 @@ impl ClusterSimulation {
         }
     }
 
+    /// An endpoint joins a log only once its leader lists it. What is sent there until then need not be kept.
+    fn note_unindexed(&mut self) {
+        let now = self.now();
+        for leader in self.replicas.iter().filter(|replica| replica.leads()) {
+            let Some(state) = leader.running.as_ref().and_then(|one| one.log.published()) else {
+                continue;
+            };
+            let listed = leader.pool.get();
+            for Engine { address, .. } in &*self.around.engines.lock() {
+                let is_listed = listed.iter().any(|one| one.key.address == *address);
+                if !is_listed && !state.places.contains_key(address) {
+                    self.traffic.disturbed(*address, now);
+                }
+            }
+        }
+    }
+
     fn serves(&self, of: usize) -> bool {
         let running = self.replicas[of].running.as_ref();
         let is_ready = running.is_some_and(|running| {
@@ -286,6 +305,7 @@ impl ClusterSimulation {
                 let published = applier.reading().load();
                 let formed = published.facts.cluster.as_ref();
                 seen.generation = formed.map(|formed| formed.generation.to_string());
+                seen.resumes = formed.and_then(resumed);
                 let entry = (position.term, position.leader);
                 let (index, digest) = (position.index, digest.0);
                 seen.applied = Some(AppliedState { index, entry, digest });
@@ -303,7 +323,8 @@ impl ClusterSimulation {
         }
         let lost_majority = self.replicas.len() <= 2 * self.disks_lost;
         let rooms = self.sides.iter().map(|side| self.room_of(side)).collect();
-        ClusterObservation { at: self.now(), replicas, lost_majority, rooms }
+        let lost_any = 0 < self.disks_lost;
+        ClusterObservation { at: self.now(), replicas, lost_any, lost_majority, rooms }
     }
 
     /// How long the endpoint that this replica picked has been silent, if it could have picked one whose load it
@@ -441,4 +462,11 @@ impl ClusterSimulation {
         let running = self.replicas.iter().filter(|replica| replica.running.is_some());
         running.into_iter().all(|replica| replica.knows_loads(servers, self.load_age_max))
     }
+}
+
+/// The log that an only voter has gone on with in this generation, and the last entry of it that it took over.
+fn resumed(formed: &FormedCluster) -> Option<(String, u64)> {
+    let parent = formed.lineage.parent()?;
+    let is_granted = parent.generation.number < formed.generation.number;
+    (!is_granted).then(|| (parent.generation.to_string(), parent.last))
 }

@@ -49,8 +49,10 @@ const REGRESSIONS: &[(u64, &str)] = &[
     (866, "replicas with empty disks formed a cluster beside one whose disk was full"),
     (1008, "loads that had waited on their way to another replica counted as new"),
     (1128, "sightings were lost that later ones overtook while the leader changed"),
+    (1253, "clusters that merged twice lost what only a snapshot had"),
     (1489, "what only the last leader had written was lost with its disk"),
     (1563, "a replica whose disk was full left its sightings to a leader that was gone"),
+    (15_925, "a simulated process that crashed kept a log open"),
     (1_000_284, "the only voter of a restored backup gave committed positions to other entries"),
     (
         771_000_618,
