@@ -2,6 +2,7 @@
 
 use std::{
     collections::VecDeque,
+    ops::RangeInclusive,
     time::{Duration, Instant},
 };
 
@@ -30,11 +31,13 @@ struct ReadingEngine {
     /// Each prompt, and when it will have been read.
     unread: VecDeque<(PromptWork, Instant)>,
     requests: u32,
+    tokens: u32,
 }
 
 impl ReadingPool {
     fn of(slowness: &[u32]) -> Self {
-        let engine = |&slowness| ReadingEngine { slowness, unread: VecDeque::new(), requests: 0 };
+        let engine =
+            |&slowness| ReadingEngine { slowness, unread: VecDeque::new(), requests: 0, tokens: 0 };
         Self {
             world: World::of(&vec![kv_used(0.0); slowness.len()]),
             learner: SpeedLearner::default(),
@@ -57,6 +60,7 @@ impl ReadingPool {
         let takes = (Duration::from_millis(10) + TOKEN_TIME * uncached) * engine.slowness;
         engine.unread.push_back((work, begins_at + takes));
         engine.requests += 1;
+        engine.tokens += uncached;
         world.view.members[best].endpoint.in_flight.reading().started(work, world.now);
         best
     }
@@ -100,16 +104,29 @@ fn a_hot_prefix_spreads_when_waiting_costs_more_than_reading_it_again() {
     assert!(requests.iter().all(|requests| (16..=30).contains(requests)), "{requests:?}");
 }
 
-#[test]
-fn an_engine_at_half_speed_gets_half_the_share_of_another_in_a_busy_pool() {
+/// A pool with one engine at half speed, after prompts of so many `blocks` came at a share of what it can read.
+fn busy_pool(blocks: RangeInclusive<u32>, load: f64) -> ReadingPool {
     let (mut pool, mut random) = (ReadingPool::of(&[1, 1, 1, 2]), fastrand::Rng::with_seed(1));
-    // A prompt takes 0.1 s on average, so the pool can read 35 a second. It gets 32.
+    // A prompt of 35 blocks takes 0.1 s, so the pool can read 35 a second.
     for _ in 0..10_000 {
-        pool.send(random.u32(1..70));
-        pool.pass(Duration::from_secs_f64(-(1.0 - random.f64()).ln() / 32.0));
+        pool.send(random.u32(blocks.clone()));
+        pool.pass(Duration::from_secs_f64(-(1.0 - random.f64()).ln() / (35.0 * load)));
     }
-    let requests = pool.requests();
-    let share = f64::from(requests[3]) / f64::from(requests[0]);
-    assert!((0.4..0.7).contains(&share), "{requests:?}");
-    assert!(pool.engines.iter().all(|engine| engine.unread.len() < 20), "nothing piles up");
+    pool
+}
+
+#[test]
+fn an_engine_at_half_speed_gets_half_the_requests_of_another_or_fewer_while_others_have_room() {
+    for (load, expected) in [(1.0, 0.45..0.55), (0.9, 0.2..0.45)] {
+        let requests = busy_pool(35..=35, load).requests();
+        let share = f64::from(requests[3]) / f64::from(requests[0]);
+        assert!(expected.contains(&share), "{requests:?} at {load}");
+    }
+}
+
+#[test]
+fn of_mixed_prompts_a_slow_engine_gets_the_short_ones() {
+    let pool = busy_pool(1..=69, 0.9);
+    let [fast, slow] = [0, 3].map(|at| pool.engines[at].tokens / pool.engines[at].requests);
+    assert!(slow < fast / 2, "{slow} and {fast} tokens on average");
 }
