@@ -154,6 +154,9 @@ const LEAST_OF_TOKENS: u64 = 16;
 /// At least this share of the estimate for unread prompts counts as still to do.
 const LEFT_MIN: f64 = 0.1;
 
+/// An engine that takes this many times longer than estimated is not just reading.
+const HELD_UP_FACTOR: f64 = 2.0;
+
 impl EndpointReading {
     /// Counts a prompt whose first token will be seen.
     pub fn started(&self, work: PromptWork, now: Instant) {
@@ -251,6 +254,19 @@ impl EndpointReading {
         let all_s = slowness * speeds.reading_seconds(all) + beside_s;
         let elapsed_s = seconds(now_us.saturating_sub(began - 1));
         (all_s - elapsed_s).min(unread_s + beside_s).max(LEFT_MIN * unread_s)
+    }
+
+    /// The seconds until all prompts have their first token, at the pace at which they came so far; `None` unless that is
+    /// far slower than the engine reads. Then they wait for something else, such as a place among the running requests.
+    #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 prompts")]
+    pub fn seconds_held_up(&self, speeds: &PoolSpeeds, now: Instant) -> Option<f64> {
+        let began = self.busy.began.load(Relaxed).checked_sub(1)?;
+        let (all, unread) =
+            (self.sent.load().minus(self.busy.before.load()).positive(), self.unread());
+        let elapsed_s = seconds(self.at(now).saturating_sub(began));
+        let is_held_up = HELD_UP_FACTOR * self.slowness() * speeds.reading_seconds(all) < elapsed_s;
+        let read = all.prompts.saturating_sub(unread.prompts).max(1);
+        is_held_up.then(|| elapsed_s * unread.prompts as f64 / read as f64)
     }
 
     /// What this replica tells the others.

@@ -2,11 +2,12 @@
 //!
 //! The sum of what this request waits for, and what others wait for because of it:
 //!
-//! - until the engine has read what it was sent before;
+//! - until the engine has read what it was sent before, and has room for one more answer;
 //! - for the part of the prompt that the engine does not hold. The busier the pool, the dearer work that another endpoint
 //!   would have been spared;
 //! - for this prompt, by the requests that come after it meanwhile: those that would have found the engine idle, and those
 //!   behind them;
+//! - for the answers of a crowded engine, which share its steps however little of its cache they take;
 //! - for the prompts that are under way already: an engine reads its whole cache for each token of an answer, and throws
 //!   requests out when it is full.
 
@@ -17,6 +18,12 @@ use crate::endpoints::{PoolEndpoint, PoolSpeeds, ProjectedLoad, PromptWork};
 /// What a full cache costs.
 const FULL_S: f64 = 1.5;
 
+/// What a request costs each other one in a crowd: about a hundredth of an answer's time.
+const CROWDED_S: f64 = 0.05;
+
+/// An engine is crowded with more than twice the requests of the others, and these. Smaller differences come and go.
+const CROWD_MARGIN: f64 = 2.0;
+
 /// The parts of the sum.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct RequestCost {
@@ -26,7 +33,7 @@ pub struct RequestCost {
     pub reads_s: f64,
     /// What is added to that because the pool is busy.
     pub busy_s: f64,
-    /// What later requests wait for this one.
+    /// What later requests, and the answers in a crowd, wait for this one.
     pub delay_s: f64,
     /// What answers lose because the engine's cache fills.
     pub full_s: f64,
@@ -42,13 +49,18 @@ impl RequestCost {
         now: Instant,
     ) -> Self {
         let reading = endpoint.in_flight.reading();
-        let wait_s = reading.seconds_left(speeds, now);
-        let reads_s = reading.slowness() * speeds.reading_seconds(work);
+        let has_queue = load.is_some_and(|load| 0 < load.waiting_requests().unwrap_or(0));
+        let held_up_s = has_queue.then(|| reading.seconds_held_up(speeds, now)).flatten();
+        let wait_s = reading.seconds_left(speeds, now).max(held_up_s.unwrap_or(0.0));
+        let work_s = speeds.reading_seconds(work);
+        let reads_s = reading.slowness() * work_s;
+        let crowd_s = speeds.slowdown * CROWDED_S * crowd(load, speeds);
         Self {
             wait_s,
             reads_s,
-            busy_s: (speeds.slowdown - 1.0) * reads_s,
-            delay_s: speeds.arrivals * reads_s * (wait_s + reads_s / 2.0),
+            // The pool loses the same work, whichever engine does it.
+            busy_s: (speeds.slowdown - 1.0) * work_s,
+            delay_s: speeds.arrivals * reads_s * (wait_s + reads_s / 2.0) + crowd_s,
             full_s: FULL_S * used_share(reading.held_tokens(), load),
         }
     }
@@ -56,6 +68,14 @@ impl RequestCost {
     pub fn total(&self) -> f64 {
         self.wait_s + self.reads_s + self.busy_s + self.delay_s + self.full_s
     }
+}
+
+/// The requests at an engine beyond those that the others make usual.
+fn crowd(load: Option<ProjectedLoad<'_>>, speeds: &PoolSpeeds) -> f64 {
+    let Some(own) = load.and_then(|load| load.requests()) else { return 0.0 };
+    let Some(others @ 1..) = speeds.endpoints.checked_sub(1) else { return 0.0 };
+    let usual = f64::from(speeds.requests.saturating_sub(own)) / f64::from(others);
+    (f64::from(own) - 2.0 * usual - CROWD_MARGIN).max(0.0)
 }
 
 /// The tokens of all prompts under way as a share of the cache: more than 1 if some wait for room. Where answers are not

@@ -7,8 +7,8 @@ use std::{
 };
 
 use convoy_picking::{
-    endpoints::PromptWork,
-    scheduling::fixture::{World, kv_used},
+    endpoints::{Load, PromptWork},
+    scheduling::fixture::{Row, World, kv_used, loaded},
     speeds::SpeedLearner,
 };
 
@@ -129,4 +129,51 @@ fn of_mixed_prompts_a_slow_engine_gets_the_short_ones() {
     let pool = busy_pool(1..=69, 0.9);
     let [fast, slow] = [0, 3].map(|at| pool.engines[at].tokens / pool.engines[at].requests);
     assert!(slow < fast / 2, "{slow} and {fast} tokens on average");
+}
+
+/// The engine that gets a prompt of 0.4 s, of which the first holds all and `other` nothing.
+fn picked_of(holder: Row, other: Row, prepare: impl Fn(&mut World)) -> usize {
+    let mut pool = ReadingPool::of(&[1, 1]);
+    pool.world = World::of(&[holder.with_match(150), other]);
+    prepare(&mut pool.world);
+    pool.pass(Duration::from_secs(1));
+    pool.send(150)
+}
+
+/// An engine whose cache is so large that its requests take none of it.
+fn answering(running: u32, waiting: u32) -> Row {
+    let (running_requests, waiting_requests) = (Some(running), Some(waiting));
+    loaded(Load { running_requests, waiting_requests, kv_used_ratio: Some(0.0), ..Load::default() })
+}
+
+#[test]
+fn a_hot_prefix_spreads_when_its_answers_crowd_one_engine() {
+    // Rows are (answers at the engine that holds it, at the other, the engine that is picked).
+    for (own, other, expected) in [(6, 0, 0), (14, 0, 1), (40, 20, 0), (60, 20, 1)] {
+        let picked = picked_of(answering(own, 0), answering(other, 0), |_| {});
+        assert_eq!(picked, expected, "{own} and {other}");
+    }
+}
+
+#[test]
+fn a_hot_prefix_spreads_when_requests_wait_for_a_place_though_nothing_is_left_to_read() {
+    let sent_a_second_ago = |world: &mut World| {
+        world.view.members[0]
+            .endpoint
+            .in_flight
+            .reading()
+            .started(PromptWork::of(64, 9600), world.now);
+    };
+    assert_eq!(picked_of(answering(4, 1), answering(0, 0), sent_a_second_ago), 1);
+    assert_eq!(picked_of(answering(5, 0), answering(0, 0), sent_a_second_ago), 0);
+}
+
+#[test]
+fn a_slow_engine_does_not_idle_beside_a_busy_pool() {
+    let mut pool = ReadingPool::of(&[1, 2]);
+    let [fast, slow] = [0, 1].map(|at| pool.world.view.members[at].endpoint.in_flight.reading());
+    fast.started(PromptWork::of(30_000, 30_000), pool.world.now);
+    slow.set_slowness(2.0);
+    pool.world.speeds.slowdown = 15.0;
+    assert_eq!(pool.send(150), 1);
 }
