@@ -28,6 +28,8 @@ pub struct ClusterView {
     pub compared: Option<u64>,
     /// Members of the log, and other visible replicas.
     pub replicas: Vec<ReplicaView>,
+    /// The other replicas that respond, whichever log they take part in.
+    pub responding: Vec<ReplicaName>,
     /// Configured addresses that lead to no other replica.
     pub silent: Vec<SilentAddress>,
     /// Replicas that respond and are ignored: each with the reason and the remedy.

@@ -380,6 +380,7 @@ impl Sources {
             late_loads_ms: age_max_ms..4 * age_max_ms,
             was_whole: 0 < look.grace_looks,
             silent: silent.collect(),
+            responding: view.responding.iter().map(ToString::to_string).collect(),
             refusals: refusals.unwrap_or_default(),
             ignored: view.ignored.clone(),
             is_stopped: published.is_some_and(|published| published.stopped.is_some()),

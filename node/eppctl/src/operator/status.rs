@@ -112,12 +112,13 @@ fn line(text: &mut String, line: &str) {
 fn head(status: &StatusReport) -> String {
     let StatusReport { replica, version, pool, uptime_s, cluster, index, .. } = status;
     let mut text = String::new();
-    let role = match cluster.role {
-        Role::Alone => "alone".to_owned(),
-        Role::Leader => "the leader".to_owned(),
-        Role::Follower => format!("a follower of {}", known(cluster.leader.as_ref())),
-        Role::Learner => format!("a learner, {} leads", known(cluster.leader.as_ref())),
-        Role::Outside => "outside any log".to_owned(),
+    let role = match (cluster.role, &cluster.leader) {
+        (Role::Alone, _) => "alone".to_owned(),
+        (Role::Leader, _) => "the leader".to_owned(),
+        (Role::Follower, Some(leader)) => format!("a follower of {leader}"),
+        (Role::Learner, Some(leader)) => format!("a learner of {leader}"),
+        (Role::Follower | Role::Learner, None) => "without a leader".to_owned(),
+        (Role::Outside, _) => "outside any log".to_owned(),
     };
     let ready = if status.ready { "ready" } else { "not ready" };
     let up = span(uptime_s.saturating_mul(1000));

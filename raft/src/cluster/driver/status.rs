@@ -218,6 +218,7 @@ impl<S: Storage> ReplicaDriver<S> {
         let not_joined = || Some(format!("cannot join: {}", self.join_failure.as_ref()?));
         let outside = ClusterView {
             declared: self.forming.declared(),
+            responding: self.peers.keys().cloned().collect(),
             silent: self.silent.clone(),
             ignored: self.refusals.iter().map(ToString::to_string).collect(),
             waiting: waiting.or_else(not_joined),

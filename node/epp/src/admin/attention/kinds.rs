@@ -85,7 +85,7 @@ pub(in crate::admin) static ENDPOINTS_UNREADY: ProblemKind = ProblemKind {
 pub(in crate::admin) static ENDPOINTS_FAILING: ProblemKind = ProblemKind {
     name: "endpoints-failing",
     seen: "some endpoints fail requests, or refuse connections",
-    effect: "others serve them, if any is left; one request every one to ten seconds tries a failing endpoint, which is used again once it answers",
+    effect: "others serve them, if any is left; a failing endpoint is tried every one to ten seconds, one that is gone every minute, and used again once it answers",
     next: "read the log of the model server: kubectl logs POD",
 };
 

@@ -40,6 +40,8 @@ pub(super) struct Facts {
     pub(super) siblings: usize,
     /// Addresses in `--cluster-peers` that lead to no other replica, and why.
     pub(super) silent: Vec<(String, String)>,
+    /// The other replicas that respond, whichever log they take part in.
+    pub(super) responding: Vec<String>,
     /// Replicas that this one refuses or that refuse it, by address, and why.
     pub(super) refusals: Vec<(String, String)>,
     /// Why replicas that respond are ignored.
@@ -331,13 +333,17 @@ fn replicas(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
     for ReplicaStatus { name, address, .. } in cluster.replicas.iter().filter(|one| !one.alive) {
         let silent = facts.silent.iter().find(|(silent, _)| Some(silent) == address.as_ref());
         let why = silent.map(|(address, why)| format!(" at {address}: {why}")).unwrap_or_default();
-        let what = format!("replica {name} does not respond{why}");
+        let what = if facts.responding.contains(name) {
+            format!("replica {name} responds, and is not in this log; they will merge")
+        } else {
+            format!("replica {name} does not respond{why}")
+        };
         found.push(kinds::REPLICA_SILENT.problem(what).about([name.clone()]));
     }
     let declared = usize::from(cluster.declared);
     let alive = |replica: &&ReplicaStatus| replica.alive;
     let there = cluster.replicas.iter().filter(alive).count().max(1);
-    if there == 1 && 2 < declared {
+    if there == 1 && 2 < declared && facts.responding.is_empty() {
         found.push(kinds::CUT_OFF.problem("this replica reaches none of the others"));
     }
     if there < declared {

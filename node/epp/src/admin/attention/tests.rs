@@ -300,6 +300,17 @@ fn two_of_three_declared_replicas_are_a_problem_from_the_start() {
 }
 
 #[test]
+fn replicas_that_respond_from_another_cluster_are_no_fault_of_the_network() {
+    let mut status = well();
+    let members = [voter("a", true, "0"), voter("b", false, "0"), voter("c", false, "0")];
+    with_replicas(&mut status, 3, &members);
+    let facts = Facts { responding: vec!["b".to_owned(), "c".to_owned()], ..Facts::default() };
+    let found = problems(&status, &facts);
+    assert!(found.iter().all(|found| found.kind != &kinds::CUT_OFF));
+    assert!(found.iter().any(|found| found.what.starts_with("replica b responds, and is not in")));
+}
+
+#[test]
 fn a_replica_that_refuses_is_not_called_silent() {
     let why = "it serves pool x".to_owned();
     let facts = Facts {
