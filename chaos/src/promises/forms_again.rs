@@ -19,7 +19,7 @@ impl Promise for FormsAgain {
     }
 
     fn text(&self) -> &'static str {
-        "After faults, all replicas become one cluster again without an operator; one without peers within five seconds"
+        "After faults, all replicas become one cluster again without an operator. A replica without peers leads within five seconds"
     }
 
     fn on_observation(&mut self, seen: &ClusterObservation) -> Result<(), String> {
