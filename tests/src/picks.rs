@@ -69,15 +69,19 @@ impl PickClient {
         Ok(UnansweredRequest { is_refused, sender, answers })
     }
 
-    /// The endpoint that is picked for a request of `session` to `model`, or the status of a refusal.
+    /// The endpoint that is picked for a request of `session` to `model`, or the status of a refusal. The request gets an empty
+    /// response, or the picker would count it as running.
     pub async fn picked(
         &self,
         session: &str,
         model: &str,
         prompt: &str,
     ) -> Result<String, PickError> {
-        let messages = request(model, &[("x-session-id", session)], prompt);
+        let ended = HttpHeaders { end_of_stream: true, ..http_headers([(":status", "200")]) };
+        let messages = request(model, &[("x-session-id", session)], prompt).into_iter();
+        let messages = messages.chain([message(Part::ResponseHeaders(ended))]);
         let mut answers = self.0.clone().process(stream::iter(messages)).await?.into_inner();
+        let mut picked = None;
         while let Some(answer) = answers.message().await? {
             match answer.response {
                 Some(Answer::ImmediateResponse(refusal)) => {
@@ -87,15 +91,14 @@ impl PickClient {
                 Some(Answer::RequestHeaders(headers)) => {
                     let set = headers.response.and_then(|response| response.header_mutation);
                     let set = set.map(|mutation| mutation.set_headers).unwrap_or_default();
-                    let picked = set.into_iter().filter_map(|option| option.header);
-                    let picked = picked.into_iter().find(|header| header.key == DESTINATION);
-                    let picked = picked.ok_or(PickError::Unanswered)?;
-                    return Ok(String::from_utf8_lossy(&picked.raw_value).into_owned());
+                    let mut set = set.into_iter().filter_map(|option| option.header);
+                    picked = set.find(|header| header.key == DESTINATION);
                 }
                 _ => {}
             }
         }
-        Err(PickError::Unanswered)
+        let picked = picked.ok_or(PickError::Unanswered)?;
+        Ok(String::from_utf8_lossy(&picked.raw_value).into_owned())
     }
 }
 

@@ -47,7 +47,7 @@ fn promised(findings: &ChaosFindings) -> String {
     let ChaosFindings { simulations, processes, cluster } = findings;
     let verdicts = [
         ("Simulated", simulations_verdicts(&simulations.found)),
-        ("Processes", faults_verdicts(processes.as_ref(), &["C2", "P1", "S3"])),
+        ("Processes", faults_verdicts(processes.as_ref(), &["P1", "S3"])),
         ("Kubernetes", faults_verdicts(cluster.as_ref(), &[])),
     ];
     let all = promises::all(&Configured::default());

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use super::{
     REPLICAS_MAX,
-    faults::SimulatedFault,
-    mistakes::OperatorMistake,
+    faults::{OperatorMistake, SimulatedFault},
     release::{BEFORE_ROLL_OUT, ROLLED_OUT, Release},
 };
 

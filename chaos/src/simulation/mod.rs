@@ -75,12 +75,12 @@ use memchr::memmem;
 use self::{
     course::Course,
     engines::Engines,
+    faults::Trial,
     links::PeerRegistry,
     peer_listing::PeerListing,
     pool::PoolList,
     replica::{SimulatedMachines, SimulatedReplica},
     traffic::SECRET,
-    trials::Trial,
     world::ClusterSimulation,
 };
 use crate::promises::Configured;

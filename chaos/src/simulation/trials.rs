@@ -3,11 +3,11 @@
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use convoy_picking::{endpoints::ListedEndpoint, settings::TOKEN_BYTES};
-use convoy_prefix_index::ENDPOINTS_MAX;
 use convoy_simulation::{DiskFaults, NewerSnapshot};
 
 use super::{
     REMOVE_AFTER,
+    faults::Trial,
     injected_bug::InjectedBug,
     pool,
     replica::SimulatedReplica,
@@ -27,48 +27,6 @@ const LARGER_BLOCKS: &str = "--config-text=apiVersion: llm-d.ai/v1alpha1\nkind: 
 
 /// Of the prompt whose match is counted.
 const PROMPT_TOKENS: u32 = 9216;
-
-/// Replicas stand for their numbers.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Trial {
-    /// A replica starts on a snapshot that a newer release wrote.
-    Rollback(usize),
-    /// A replica starts with another `blockSizeTokens`.
-    LargerBlocks(usize),
-    /// One of three is away until it could be removed, and returns while the leader is cut off.
-    SplitAfterAbsence,
-    /// The pool gets so many more endpoints.
-    LargePool(usize),
-}
-
-impl Trial {
-    /// The trial that the history of `seed` ends with. These take long, so few histories have one.
-    pub(super) fn last(seed: u64, bug: Option<InjectedBug>) -> Option<Self> {
-        match seed % 4096 {
-            _ if bug == Some(InjectedBug::LargerMatches) => Some(Self::LargerBlocks(0)),
-            _ if bug == Some(InjectedBug::LoneLeader) => Some(Self::SplitAfterAbsence),
-            // Just beyond the room of an index, and far beyond.
-            259 => Some(Self::LargePool(ENDPOINTS_MAX + 100)),
-            261 => Some(Self::LargePool(2 * ENDPOINTS_MAX + 100)),
-            rest => (rest % 64 == 37).then_some(Self::SplitAfterAbsence),
-        }
-    }
-
-    pub(super) fn in_words(self) -> String {
-        match self {
-            Self::Rollback(replica) => {
-                format!("replica {replica} runs for a while on data of a newer release")
-            }
-            Self::LargerBlocks(replica) => {
-                format!("replica {replica} runs for a while with larger blocks")
-            }
-            Self::SplitAfterAbsence => {
-                "a follower is away for long, and returns while the leader is cut off".to_owned()
-            }
-            Self::LargePool(endpoints) => format!("the pool gets {endpoints} more endpoints"),
-        }
-    }
-}
 
 impl ClusterSimulation {
     /// Ends the history of replicas that have recovered with a trial, if they are fit for it.

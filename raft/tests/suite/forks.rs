@@ -1,4 +1,4 @@
-//! Sightings that only the log of a generation has which is given up for another.
+//! Sightings that only a generation has which is given up for another.
 
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs,
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -18,7 +19,7 @@ use convoy_raft::{
     peers::{Address, Peers},
     store::{OpenRemedy, StoreLocation},
 };
-use convoy_simulation::SimulatedNetwork;
+use convoy_simulation::{NewerSnapshot, SimulatedNetwork};
 use tokio::task::JoinHandle;
 
 use crate::clusters::{has, joins};
@@ -239,15 +240,14 @@ async fn what_a_newer_version_wrote_is_left_as_it_is() {
         eventually("it leads", || cluster.view().led).await;
         let path = seat(directory.path(), 0).join(part);
         stop(&net, vec![(cluster, task)]).await;
-        let mut bytes = fs::read(&path).unwrap();
-        // Magic and format, and in a snapshot the length and checksum of its record.
-        bytes[4..6].copy_from_slice(&2_u16.to_le_bytes());
         if part.ends_with(".snapshot") {
-            let length = u32::from_le_bytes(bytes[6..10].try_into().unwrap()) as usize;
-            let sum = xxhash_rust::xxh3::xxh3_64_with_seed(&bytes[18..18 + length], 2);
-            bytes[10..18].copy_from_slice(&sum.to_le_bytes());
+            NewerSnapshot::of_all(directory.path()).unwrap();
+        } else {
+            // Its format follows four bytes of magic.
+            let side = fs::File::options().write(true).open(&path).unwrap();
+            side.write_all_at(&2_u16.to_le_bytes(), 4).unwrap();
         }
-        fs::write(&path, &bytes).unwrap();
+        let bytes = fs::read(&path).unwrap();
 
         let merger = Merger::new(now);
         let (_cluster, driver) = start(config(None, &net, directory.path(), 0, &merger)).unwrap();

@@ -130,17 +130,19 @@ fn unpack(name: &str, pool: &Pool) -> Vec<StoredIndex> {
     serde_json::from_slice(&fs::read(report).unwrap()).unwrap()
 }
 
-/// Starts all replicas, and checks that they go on with the `expected` index. Returns their generation.
-async fn check_together(pool: &Pool, expected: &[StoredIndex]) -> String {
+/// Starts all replicas, and checks that they go on with the `expected` index, which has the prompts of `seeds`. Returns their
+/// generation.
+async fn check_together(pool: &Pool, expected: &[StoredIndex], seeds: &[u64]) -> String {
     // On a busy disk elections are slow, which must not form a new generation here.
     let mut cluster = pool.replicas(expected.len(), None, &["--reform-after=10m"]);
     cluster.start_missing().await.unwrap();
     let Agreement { generation, memberships, blocks, .. } = cluster.agreed().await.unwrap();
     assert_eq!((memberships, blocks), (expected[0].memberships, expected[0].blocks));
     // The stored prompts add no block, and others do.
-    for (seed, is_stored) in [(1, true), (100, true), (200, false)] {
+    for &seed in seeds.iter().chain(&[200]) {
         send_prompts(&cluster, seed).await;
-        assert_eq!(cluster.agreed().await.unwrap().blocks == blocks, is_stored, "seed {seed}");
+        let after = cluster.agreed().await.unwrap();
+        assert_eq!(after.blocks == blocks, seeds.contains(&seed), "seed {seed}: {after:?}");
     }
     stop(cluster).await;
     generation
@@ -151,7 +153,7 @@ async fn check_together(pool: &Pool, expected: &[StoredIndex]) -> String {
 async fn a_single_replica_finds_the_index_that_the_previous_release_stored() {
     let pool = Pool::start().await;
     let stored = unpack("alone", &pool);
-    check_together(&pool, &stored).await;
+    check_together(&pool, &stored, &[1, 100]).await;
     // And after a rollback the previous release finds what this one has added.
     let has_more = |_, index: &StoredIndex| stored[0].blocks < index.blocks;
     pool.stored_indexes(1, Some(&binaries::previous_epp().unwrap()), has_more).await;
@@ -163,7 +165,8 @@ async fn three_replicas_find_the_index_that_the_previous_release_stored() {
     let expected = unpack("three", &pool);
     let found = pool.stored_indexes(3, None, |position, index| *index == expected[position]).await;
     assert_eq!(found, expected);
-    assert_eq!(check_together(&pool, &expected).await, expected[0].generation);
+    // The prompts of seed 100 are not all in this archive: they add blocks in the previous release as well.
+    assert_eq!(check_together(&pool, &expected, &[1]).await, expected[0].generation);
 }
 
 /// Sends prompts through all replicas: some share a prefix, and some continue earlier ones.

@@ -246,7 +246,7 @@ impl EndpointReading {
         }
         let slowness = self.slowness();
         let unread_s = slowness * speeds.reading_seconds(unread);
-        let all = self.sent.load().minus(self.busy.before.load()).positive();
+        let all = self.sent_in_period();
         let beside = self.unseen_us.load(Relaxed);
         let beside = beside.wrapping_sub(self.busy.unseen_before.load(Relaxed));
         let beside_s =
@@ -261,8 +261,7 @@ impl EndpointReading {
     #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 prompts")]
     pub fn seconds_held_up(&self, speeds: &PoolSpeeds, now: Instant) -> Option<f64> {
         let began = self.busy.began.load(Relaxed).checked_sub(1)?;
-        let (all, unread) =
-            (self.sent.load().minus(self.busy.before.load()).positive(), self.unread());
+        let (all, unread) = (self.sent_in_period(), self.unread());
         let elapsed_s = seconds(self.at(now).saturating_sub(began));
         let is_held_up = HELD_UP_FACTOR * self.slowness() * speeds.reading_seconds(all) < elapsed_s;
         let read = all.prompts.saturating_sub(unread.prompts).max(1);
@@ -328,6 +327,11 @@ impl EndpointReading {
         ReadingNews { requests, answers_us, answers_tokens, least_us, read }
     }
 
+    /// What was sent since the engine was last idle.
+    fn sent_in_period(&self) -> PromptWork {
+        self.sent.load().minus(self.busy.before.load()).positive()
+    }
+
     fn unread(&self) -> PromptWork {
         let own = self.own.sent.load().minus(self.own.read.load());
         own.plus(self.others_unread.load()).positive()
@@ -366,7 +370,7 @@ impl EndpointReading {
         let Some(began) = began.checked_sub(1) else { return };
         let is_plain = self.busy.lead_us.load(Relaxed) == 0
             && self.busy.unseen_before.load(Relaxed) == self.unseen_us.load(Relaxed);
-        let work = self.sent.load().minus(self.busy.before.load()).positive();
+        let work = self.sent_in_period();
         if is_plain && 0 < work.prompts {
             let took_us = self.at(now).saturating_sub(began);
             self.learn(ReadingTimes { took_us, work, output_tokens: 0 });

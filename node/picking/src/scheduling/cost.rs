@@ -18,7 +18,7 @@ use crate::endpoints::{PoolEndpoint, PoolSpeeds, ProjectedLoad, PromptWork};
 /// What a full cache costs.
 const FULL_S: f64 = 1.5;
 
-/// What a request costs each other one in a crowd: about a hundredth of an answer's time.
+/// What a request costs each other one in a crowd. It is assumed: a hundredth of an answer of five seconds.
 const CROWDED_S: f64 = 0.05;
 
 /// An engine is crowded with more than twice the requests of the others, and these. Smaller differences come and go.

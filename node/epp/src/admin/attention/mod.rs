@@ -334,7 +334,7 @@ fn replicas(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
         let silent = facts.silent.iter().find(|(silent, _)| Some(silent) == address.as_ref());
         let why = silent.map(|(address, why)| format!(" at {address}: {why}")).unwrap_or_default();
         let what = if facts.responding.contains(name) {
-            format!("replica {name} responds, and is not in this log; they will merge")
+            format!("replica {name} responds, and is not in this log")
         } else {
             format!("replica {name} does not respond{why}")
         };
