@@ -148,6 +148,10 @@ impl AnswerReader {
     /// Looks for a key that was cut by the end of the last chunk; returns the rest to search.
     fn search_across_chunks<'a>(&mut self, chunk: &'a [u8]) -> &'a [u8] {
         let tail = self.tail.get(..self.tail_length).unwrap_or_default();
+        // Most chunks end with an event.
+        if tail.ends_with(b"\n") {
+            return chunk;
+        }
         let key = self.finder().needle();
         for begun in (1..key.len()).rev() {
             let (Some(head), Some(missing)) = (key.get(..begun), key.get(begun..)) else { break };

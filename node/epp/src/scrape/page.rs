@@ -132,11 +132,11 @@ impl<'p, 'w> Pass<'p, 'w> {
         let behind = labels.end()?;
         let point = read_point(behind)?;
         for usage in &family.uses {
-            if !matches(usage, &labels) || is_counted_elsewhere(usage, &labels) {
+            if !matches(usage, &labels) {
                 continue;
             }
+            let Some(series) = series(usage, &labels) else { continue };
             let names_adapters = usage.reading == LoadReading::Lora && names_adapters(&labels);
-            let series = if usage.reading.is_of_all_series() { series_digest(&labels) } else { 0 };
             let (rank, labels) = (usage.rank, labels.clone());
             let sample = PageSample { rank, names_adapters, point, labels, series };
             self.samples.offer(usage.reading, sample);
@@ -262,18 +262,6 @@ fn matches(usage: &Use, labels: &LineLabels<'_>) -> bool {
     usage.labels.iter().all(carries)
 }
 
-/// Labels by which `SGLang` tells the parts of a number apart that it also exports whole, and the value of the whole.
-const PARTS: [(&str, &str); 2] = [("priority", ""), ("pp_rank", "0")];
-
-/// Whether another series of the page includes what this one counts.
-fn is_counted_elsewhere(usage: &Use, labels: &LineLabels<'_>) -> bool {
-    usage.reading.is_of_all_series()
-        && PARTS.into_iter().any(|(label, whole)| {
-            let is_part = labels.value(label).is_some_and(|value| value != whole);
-            is_part && !usage.labels.iter().any(|(name, _)| name == label)
-        })
-}
-
 const LORA_RUNNING: &str = "running_lora_adapters";
 const LORA_WAITING: &str = "waiting_lora_adapters";
 const LORA_MAX: &str = "max_lora";
@@ -358,10 +346,25 @@ struct PageSample<'p> {
     series: u64,
 }
 
-/// A digest of the labels by which a sample's number adds to others.
-fn series_digest(labels: &LineLabels<'_>) -> u64 {
-    let distinct = labels.clone().filter(|label| !REPEATING.contains(&label.name));
-    distinct.fold(0, |before, label| label.digest(before))
+/// Labels by which `SGLang` tells the parts of a number apart that it also exports whole, and the value of the whole.
+const PARTS: [(&str, &str); 2] = [("priority", ""), ("pp_rank", "0")];
+
+/// A digest of the labels by which a sample's number adds to others; `None` if another series of the page includes it.
+fn series(usage: &Use, labels: &LineLabels<'_>) -> Option<u64> {
+    if !usage.reading.is_of_all_series() {
+        return Some(0);
+    }
+    labels.clone().try_fold(0, |before, label| {
+        let is_part = |&(name, whole): &(&str, &str)| {
+            label.name == name.as_bytes()
+                && label.value().is_some_and(|value| value != whole)
+                && !usage.labels.iter().any(|(selected, _)| selected == name)
+        };
+        if PARTS.iter().any(is_part) {
+            return None;
+        }
+        Some(if REPEATING.contains(&label.name) { before } else { label.digest(before) })
+    })
 }
 
 /// The samples of a page that count.

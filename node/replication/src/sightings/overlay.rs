@@ -2,7 +2,7 @@
 //!
 //! Owns: that index; the hash parameters of blocks; the slots of endpoints in both indexes.
 //! Receives: this replica's sightings, those that it takes back, and hints from others, each through a bounded intake.
-//! Polls the published view and the log.
+//! Polls the published view, the log, and the sightings of answers.
 //! Publishes: both indexes, for picks. Sends hints to the other replicas.
 //! Restarts: with an empty overlay; picks read the last one meanwhile, and the log's index always.
 //!
@@ -29,7 +29,7 @@ use convoy_prefix_index::{
 use convoy_serving::prefix::{
     Dropped, IndexSlot, IndexSource, Naming, PublishedIndexes, Sighting, Withdrawn,
 };
-use convoy_supervision::{ChildSpec, Policy, rewire};
+use convoy_supervision::{ChildSpec, Inbox, Policy, inbox, rewire};
 use convoy_system::{clock, intake::Admitted};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use smallvec::SmallVec;
@@ -122,16 +122,12 @@ impl Actor for OverlayKeeper {
         msg: OverlayMessage,
         state: &mut OverlayState,
     ) -> Result<(), ActorProcessingErr> {
+        // They come first, since the next prompt of a conversation continues its answer.
+        while let Ok(answer) = state.answers.try_recv() {
+            state.take(&answer.body, &myself).await;
+        }
         match msg {
-            OverlayMessage::Sighted(sighting) => {
-                let added = state.sighted(&sighting.body).await;
-                let is_first = state.forward(&sighting.body);
-                if URGENT_BLOCKS <= added {
-                    state.send_hints();
-                } else if is_first {
-                    myself.send_after(HINT_DELAY, || OverlayMessage::SendHints);
-                }
-            }
+            OverlayMessage::Sighted(sighting) => state.take(&sighting.body, &myself).await,
             OverlayMessage::Withdrawn(withdrawn) => state.withdrawn(&withdrawn.body),
             OverlayMessage::Hinted(hints) => state.hinted(&hints.body).await,
             OverlayMessage::Check => {
@@ -152,6 +148,9 @@ struct OverlayState {
     naming: Naming,
     log: Option<ReplicatedIndex>,
     roads: SightingRoads,
+    /// Sightings of answers. They wait for the next message, a check at the latest: waking this thread costs more than a
+    /// pick, and the prompt before an answer already leads to the same endpoint.
+    answers: Inbox<Sighting>,
     started_at: Instant,
     /// The view that the index follows.
     followed: Arc<View>,
@@ -172,6 +171,7 @@ impl OverlayState {
             index: empty_index(&roads, &naming),
             naming,
             log: None,
+            answers: inbox(&roads.prefixes.answers),
             roads,
             started_at,
             followed: Arc::default(),
@@ -180,6 +180,17 @@ impl OverlayState {
             hints_since: None,
             held: Statistics::default(),
             blocks_since_yield: 0,
+        }
+    }
+
+    /// Adds a sighting of this replica to the index and to the hints.
+    async fn take(&mut self, sighting: &Sighting, myself: &ActorRef<OverlayMessage>) {
+        let added = self.sighted(sighting).await;
+        let is_first = self.forward(sighting);
+        if URGENT_BLOCKS <= added {
+            self.send_hints();
+        } else if is_first {
+            myself.send_after(HINT_DELAY, || OverlayMessage::SendHints);
         }
     }
 

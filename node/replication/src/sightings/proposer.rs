@@ -80,9 +80,13 @@ impl Proposer {
                         retries = true;
                     }
                 }
-                Some(own) = returns.recv() => self.returned(own.body.as_ref(), clock::now()),
+                Some(own) = returns.recv() => {
+                    self.take_waiting(&mut sightings);
+                    self.returned(own.body.as_ref(), clock::now());
+                }
                 () = &mut due, if is_scheduled => {
                     (is_scheduled, retries) = (false, true);
+                    self.take_waiting(&mut sightings);
                     self.follow_generation();
                     while in_flight.len() < PROPOSALS_IN_FLIGHT_MAX
                         && let Some((sequences, items)) = self.next_proposal()
@@ -91,9 +95,8 @@ impl Proposer {
                         in_flight.push(async move { (sequences, written.await.is_some()) });
                     }
                 }
-                Some(sighting) = sightings.recv() => {
-                    self.roads.metrics.unproposed(self.queue.add(sighting.body));
-                }
+                // Later ones wait in the intake: waking this thread for each costs more than a pick.
+                Some(sighting) = sightings.recv(), if !is_scheduled => self.add(sighting.body),
                 else => return,
             }
             if !is_scheduled && !self.queue.is_empty() {
@@ -101,6 +104,16 @@ impl Proposer {
                 due.set(sleep(if retries { RETRY_INTERVAL } else { self.delay() }));
             }
         }
+    }
+
+    fn take_waiting(&mut self, sightings: &mut Inbox<Sighting>) {
+        while let Ok(sighting) = sightings.try_recv() {
+            self.add(sighting.body);
+        }
+    }
+
+    fn add(&mut self, sighting: Sighting) {
+        self.roads.metrics.unproposed(self.queue.add(sighting));
     }
 
     /// From a sighting to its proposal. Later ones join it meanwhile.

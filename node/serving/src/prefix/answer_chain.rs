@@ -70,21 +70,23 @@ impl AnswerChain {
         chains.begin(self.naming);
         chains.push(&[prompt, &self.blocks].concat());
         prefixes.last_uses.used(last, endpoint.slot, now);
-        if let Some(sighting) = prefixes.sight(endpoint, now, &chains) {
+        if let Some(sighting) = prefixes.sight(endpoint, now, &chains, &prefixes.answers) {
             prefixes.confirm(&sighting);
         }
     }
 
     fn hash(&mut self, prefixes: &Prefixes) {
-        let text = std::mem::take(&mut self.unhashed);
         let published = prefixes.published.load();
         // Blocks get other names when a replica joins its cluster.
         let Some(end) = self.end.take().filter(|_| published.naming.number == self.naming) else {
-            return;
+            return self.unhashed.clear();
         };
         let blocks = std::mem::take(&mut self.blocks);
         let mut builder = ChainBuilder::continuing(&published.naming.params, end, blocks);
-        builder.update(&text);
+        builder.update(&self.unhashed);
+        self.unhashed.clear();
+        // An answer that is not streamed comes whole.
+        self.unhashed.shrink_to(2 * UNHASHED_BYTES_MAX);
         let (blocks, end) = builder.pause();
         (self.blocks, self.end) = (blocks, Some(end));
     }

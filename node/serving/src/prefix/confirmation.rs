@@ -28,7 +28,7 @@ impl Prefixes {
     pub fn moved(&self, sighting: &Sighting, endpoint: &Arc<PoolEndpoint>) -> Sighting {
         self.withdraw(sighting);
         let moved = sighting.at(endpoint);
-        self.offer(&moved);
+        self.offer(&moved, &self.intake);
         moved
     }
 }

@@ -1,7 +1,7 @@
 //! The latest sightings, until the overlay has them in its index.
 //!
 //! Through them the next pick sees what this one decided, on whichever thread it runs. A sighting waits for
-//! the overlay a fraction of a millisecond, so there are a handful at most, and a pick compares its chains
+//! the overlay a fraction of a millisecond, or until the next one comes, so there are a handful at most, and a pick compares its chains
 //! with those. Chains are compared by binary search, so 2,048 blocks take a dozen steps.
 //!
 //! There are no locks: writers and readers swap and read pointers. The bounds are [`SIGHTINGS_MAX`], beyond

@@ -62,6 +62,8 @@ pub struct Prefixes {
     pub last_uses: Arc<LastUses>,
     pub settings: PrefixSettings,
     pub intake: Intake<Sighting>,
+    /// Takes those of answers, for which the overlay is not woken.
+    pub answers: Intake<Sighting>,
     pub withdrawals: Intake<Withdrawn>,
     /// Takes those that are to be in the log.
     pub proposals: Intake<Sighting>,
@@ -91,6 +93,7 @@ impl Prefixes {
             last_uses: Arc::new(LastUses::new(clock::now())),
             settings,
             intake: Intake::new(limits.sightings_waiting_max),
+            answers: Intake::new(limits.sightings_waiting_max),
             withdrawals: Intake::new(limits.sightings_waiting_max),
             proposals: Intake::new(limits.sightings_waiting_max),
             allowance: Arc::new(Allowance::new(limits.sightings_bytes_max)),
@@ -189,7 +192,7 @@ impl Prefixes {
         now: Instant,
         scratch: &PromptScratch,
     ) -> Option<Sighting> {
-        self.sight(endpoint, now, &scratch.chains)
+        self.sight(endpoint, now, &scratch.chains, &self.intake)
     }
 
     /// The same for an endpoint that serves a part of the request: what `keeps` says.
@@ -211,7 +214,7 @@ impl Prefixes {
                 part.push(chain);
             }
         }
-        self.sight(endpoint, now, &part)
+        self.sight(endpoint, now, &part, &self.intake)
     }
 
     /// Binds sessions that get their `id` with the response to the endpoint that answers: one for each of `profiles`.
@@ -221,7 +224,7 @@ impl Prefixes {
         for profile in profiles {
             name_session(id, profile, &published.naming.params, &mut scratch);
         }
-        if let Some(sighting) = self.sight(endpoint, now, &scratch.chains) {
+        if let Some(sighting) = self.sight(endpoint, now, &scratch.chains, &self.intake) {
             self.confirm(&sighting);
         }
     }
@@ -231,24 +234,25 @@ impl Prefixes {
         endpoint: &Arc<PoolEndpoint>,
         now: Instant,
         chains: &Chains,
+        intake: &Intake<Sighting>,
     ) -> Option<Sighting> {
         if chains.is_empty() {
             return None;
         }
         let sighting = Sighting::new(endpoint, chains, now, &self.allowance);
         match &sighting {
-            Some(sighting) => self.offer(sighting),
+            Some(sighting) => self.offer(sighting, intake),
             None => self.metrics.dropped(Dropped::Memory),
         }
         sighting
     }
 
-    pub(super) fn offer(&self, sighting: &Sighting) {
+    pub(super) fn offer(&self, sighting: &Sighting, intake: &Intake<Sighting>) {
         // Before the overlay receives it, which removes it from the latest ones.
         if !self.latest.insert(sighting) {
             self.metrics.shed();
         }
-        match self.intake.offer(sighting.clone()) {
+        match intake.offer(sighting.clone()) {
             Ok(()) => {}
             Err(IntakeRefused::Full(_)) => self.metrics.dropped(Dropped::Waiting),
             Err(IntakeRefused::Stopped) => self.metrics.dropped(Dropped::Stopped),
