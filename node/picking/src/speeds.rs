@@ -22,9 +22,6 @@ const ARRIVALS_WINDOW_MIN: Duration = Duration::from_secs(5);
 /// Between two counts of arrivals that are kept.
 const ARRIVALS_STEP: Duration = Duration::from_secs(1);
 
-/// Older loads do not count among the pool's requests.
-const LOAD_AGE_MAX: Duration = Duration::from_secs(10);
-
 /// Answers count for about this long.
 const ANSWERS_KEPT: Duration = Duration::from_secs(3);
 
@@ -158,10 +155,6 @@ impl SpeedLearner {
         let estimated = self.estimated_slowdown(view, elapsed, now);
         self.speeds.slowdown = self.answers.slowdown(&all, elapsed).unwrap_or(estimated);
         self.speeds.arrivals = self.arrivals.per_second(all.requests, now) / count(view.ready());
-        let loads = view.members.iter().filter(|member| member.ready);
-        let requests = loads.filter_map(|member| member.load(now, LOAD_AGE_MAX)?.requests());
-        (self.speeds.requests, self.speeds.endpoints) =
-            requests.fold((0, 0), |(all, known), own| (own.saturating_add(all), known + 1));
         self.speeds
     }
 

@@ -4,7 +4,7 @@
 //! prompt that it does not hold. Answers show how fast it reads. A request that does not fit into the engine's cache waits for others
 //! to end. The step that makes its first token also makes the next one of every request that runs.
 
-use convoy_picking::scheduling::{Candidate, PickContext};
+use convoy_picking::scheduling::{Candidate, CandidateRequests, PickContext};
 
 /// How long a request waits for one that waits before it, when the engine is full.
 const WAITING_S: f64 = 0.25;
@@ -34,7 +34,9 @@ pub(crate) fn tokens_ahead(context: &PickContext<'_>, candidate: Candidate) -> f
 
 /// The seconds until the first token.
 pub(crate) fn seconds(context: &PickContext<'_>, candidate: Candidate) -> f64 {
-    let Some(cost) = context.cost(candidate) else { return f64::INFINITY };
+    let Some(cost) = context.cost(candidate, CandidateRequests::default()) else {
+        return f64::INFINITY;
+    };
     let reading = cost.wait_s + cost.reads_s;
     let Some(load) = context.load(candidate) else { return reading };
     let is_full = load.has_room_for(context.uncached_tokens(candidate)) == Some(false);

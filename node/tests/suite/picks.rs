@@ -75,7 +75,7 @@ fn context<'a>(
     matched: &'a [u32],
 ) -> PickContext<'a> {
     let prompt = Some(PromptMatch { blocks: 10, block_tokens: 64, matched, names: &[] });
-    PickContext { prompt, ..PickContext::new(view, (now, Duration::from_secs(2)), headers) }
+    PickContext { prompt, ..PickContext::new(view, now, Duration::from_secs(2), headers) }
 }
 
 /// The default scorers of llm-d-router.

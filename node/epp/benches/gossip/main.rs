@@ -159,7 +159,7 @@ async fn burst(
         tokio::time::sleep_until(due.into()).await;
         let view = replica.view.load_full();
         candidates(&view, None, &mut among);
-        let context = PickContext::new(&view, (clock::now(), Duration::from_secs(2)), &headers);
+        let context = PickContext::new(&view, clock::now(), Duration::from_secs(2), &headers);
         let picked = scheduler.pick(&context, &among, &mut random, &mut scratch)?.first().0;
         let endpoint = &view.members.get(picked as usize).ok_or("no such member")?.endpoint;
         if knowledge != Knowledge::Samples {

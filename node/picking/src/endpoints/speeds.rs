@@ -12,22 +12,12 @@ pub struct PoolSpeeds {
     pub slowdown: f64,
     /// Requests that one endpoint gets in a second, on average.
     pub arrivals: f64,
-    /// Requests that run or wait at all endpoints, and the endpoints of which that is known.
-    pub requests: u32,
-    pub endpoints: u32,
 }
 
 impl PoolSpeeds {
     /// Assumed until answers show better: a model of some billion parameters on one GPU.
-    pub const ASSUMED: Self = Self {
-        prompt_s: 0.010,
-        token_s: 0.000_040,
-        kilopair_s: 0.0,
-        slowdown: 1.0,
-        arrivals: 0.0,
-        requests: 0,
-        endpoints: 0,
-    };
+    pub const ASSUMED: Self =
+        Self { prompt_s: 0.010, token_s: 0.000_040, kilopair_s: 0.0, slowdown: 1.0, arrivals: 0.0 };
 
     /// How long an engine takes to read `work`.
     #[expect(clippy::cast_precision_loss, reason = "sums of tokens are below 2^52")]

@@ -20,9 +20,15 @@ pub struct Candidates {
 
 impl Candidates {
     /// Finds those of `view`, by loads that are at most `load_age_max` old.
-    pub fn find(&mut self, view: &View, subset: Option<&Subset>, times: (Instant, Duration)) {
-        self.find_serving(view, subset, times);
-        self.slow_down_new(view, times.0, times.1);
+    pub fn find(
+        &mut self,
+        view: &View,
+        subset: Option<&Subset>,
+        now: Instant,
+        load_age_max: Duration,
+    ) {
+        self.find_serving(view, subset, now, load_age_max);
+        self.slow_down_new(view, now, load_age_max);
     }
 
     /// The same, but keeps new endpoints however much they have to read: replicas must agree on how
@@ -31,7 +37,8 @@ impl Candidates {
         &mut self,
         view: &View,
         subset: Option<&Subset>,
-        (now, load_age_max): (Instant, Duration),
+        now: Instant,
+        load_age_max: Duration,
     ) {
         let Self { usual, set_aside } = self;
         candidates(view, subset, usual);
@@ -205,7 +212,7 @@ mod tests {
             }
         }
         let mut candidates = Candidates::default();
-        candidates.find(&world.view, subset, (world.now, LOAD_AGE_MAX));
+        candidates.find(&world.view, subset, world.now, LOAD_AGE_MAX);
         candidates
     }
 

@@ -39,12 +39,40 @@ pub struct RequestCost {
     pub full_s: f64,
 }
 
+/// The requests that run or wait at the candidates of a pick. A crowd is judged against them and not the pool, whose
+/// other endpoints may have another role.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CandidateRequests {
+    requests: u32,
+    /// Those of which they are known.
+    candidates: u32,
+}
+
+impl CandidateRequests {
+    pub fn of<'a>(loads: impl IntoIterator<Item = ProjectedLoad<'a>>) -> Self {
+        let known = loads.into_iter().filter_map(|load| load.requests());
+        known.fold(Self::default(), |Self { requests, candidates }, own| Self {
+            requests: requests.saturating_add(own),
+            candidates: candidates + 1,
+        })
+    }
+
+    /// The requests at one of them beyond those that the others make usual.
+    fn crowd(self, load: Option<ProjectedLoad<'_>>) -> f64 {
+        let Some(own) = load.and_then(|load| load.requests()) else { return 0.0 };
+        let Some(others @ 1..) = self.candidates.checked_sub(1) else { return 0.0 };
+        let usual = f64::from(self.requests.saturating_sub(own)) / f64::from(others);
+        (f64::from(own) - 2.0 * usual - CROWD_MARGIN).max(0.0)
+    }
+}
+
 impl RequestCost {
     /// The cost of `work` at `endpoint`. What is not known of its cache counts as full: unknown is not idle.
     pub fn at(
         endpoint: &PoolEndpoint,
         load: Option<ProjectedLoad<'_>>,
         work: PromptWork,
+        among: CandidateRequests,
         speeds: &PoolSpeeds,
         now: Instant,
     ) -> Self {
@@ -54,7 +82,7 @@ impl RequestCost {
         let wait_s = reading.seconds_left(speeds, now).max(held_up_s.unwrap_or(0.0));
         let work_s = speeds.reading_seconds(work);
         let reads_s = reading.slowness() * work_s;
-        let crowd_s = speeds.slowdown * CROWDED_S * crowd(load, speeds);
+        let crowd_s = speeds.slowdown * CROWDED_S * among.crowd(load);
         Self {
             wait_s,
             reads_s,
@@ -68,14 +96,6 @@ impl RequestCost {
     pub fn total(&self) -> f64 {
         self.wait_s + self.reads_s + self.busy_s + self.delay_s + self.full_s
     }
-}
-
-/// The requests at an engine beyond those that the others make usual.
-fn crowd(load: Option<ProjectedLoad<'_>>, speeds: &PoolSpeeds) -> f64 {
-    let Some(own) = load.and_then(|load| load.requests()) else { return 0.0 };
-    let Some(others @ 1..) = speeds.endpoints.checked_sub(1) else { return 0.0 };
-    let usual = f64::from(speeds.requests.saturating_sub(own)) / f64::from(others);
-    (f64::from(own) - 2.0 * usual - CROWD_MARGIN).max(0.0)
 }
 
 /// The tokens of all prompts under way as a share of the cache: more than 1 if some wait for room. Where answers are not

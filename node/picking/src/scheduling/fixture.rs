@@ -156,7 +156,7 @@ impl World {
             priority: self.priority,
             draw: self.draw,
             speeds: self.speeds,
-            ..PickContext::new(&self.view, (self.now, LOAD_AGE_MAX), &self.headers)
+            ..PickContext::new(&self.view, self.now, LOAD_AGE_MAX, &self.headers)
         }
     }
 

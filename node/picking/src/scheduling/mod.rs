@@ -11,7 +11,7 @@ mod scratch;
 mod stages;
 
 pub use candidates::{Candidates, Subset, candidates};
-pub use cost::RequestCost;
+pub use cost::{CandidateRequests, RequestCost};
 pub use plugin::{
     Candidate, Decider, Filter, NOISE, PickContext, Picker, PromptMatch, Scored, Scorer,
     SessionMatches, score_min,

@@ -8,7 +8,7 @@ use std::{
 use convoy_prefix_index::BlockHash;
 use convoy_proto::hot::HeaderList;
 
-use super::cost::RequestCost;
+use super::cost::{CandidateRequests, RequestCost};
 use crate::{
     endpoints::{Member, PoolSpeeds, ProjectedLoad, PromptWork, UnderWay, View},
     settings::{KUBERNETES_TOPOLOGY, SessionBinding, SessionSettings, TopologyLabels},
@@ -111,7 +111,8 @@ impl<'a> PickContext<'a> {
     /// A request that names neither a model nor a prompt.
     pub fn new(
         view: &'a View,
-        (now, load_age_max): (Instant, Duration),
+        now: Instant,
+        load_age_max: Duration,
         headers: &'a HeaderList,
     ) -> Self {
         Self {
@@ -168,10 +169,10 @@ impl<'a> PickContext<'a> {
     }
 
     /// What the request would cost at the candidate; `None` for a candidate of another view.
-    pub fn cost(&self, candidate: Candidate) -> Option<RequestCost> {
+    pub fn cost(&self, candidate: Candidate, among: CandidateRequests) -> Option<RequestCost> {
         let member = self.member(candidate)?;
-        let load = self.load(candidate);
-        Some(RequestCost::at(&member.endpoint, load, self.work(candidate), &self.speeds, self.now))
+        let (load, work) = (self.load(candidate), self.work(candidate));
+        Some(RequestCost::at(&member.endpoint, load, work, among, &self.speeds, self.now))
     }
 
     /// The value of the request's header `name`, if it is text. Of several the last counts.

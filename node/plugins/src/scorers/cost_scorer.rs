@@ -2,7 +2,7 @@
 
 use convoy_picking::{
     registry::{Plugin, PluginRole},
-    scheduling::{Candidate, PickContext, Scorer},
+    scheduling::{Candidate, CandidateRequests, PickContext, Scorer},
 };
 
 pub(crate) fn build() -> Plugin {
@@ -17,10 +17,12 @@ impl Scorer for CostScorer {
     fn score(&self, context: &PickContext<'_>, candidates: &[Candidate], scores: &mut [f64]) {
         let is_known = |candidate: Candidate| context.load(candidate).is_some();
         let any_is_known = candidates.iter().copied().any(is_known);
+        let among = CandidateRequests::of(candidates.iter().filter_map(|&one| context.load(one)));
         let mut least = f64::INFINITY;
         for (score, &candidate) in scores.iter_mut().zip(candidates) {
             // An engine without a known load may be gone, so it ranks last unless none has one.
-            let cost = context.cost(candidate).filter(|_| !any_is_known || is_known(candidate));
+            let cost =
+                context.cost(candidate, among).filter(|_| !any_is_known || is_known(candidate));
             *score = cost.map_or(f64::INFINITY, |cost| cost.total());
             least = least.min(*score);
         }

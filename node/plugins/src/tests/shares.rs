@@ -156,6 +156,18 @@ fn a_hot_prefix_spreads_when_its_answers_crowd_one_engine() {
 }
 
 #[test]
+fn idle_endpoints_of_another_role_make_no_crowd_of_the_candidates() {
+    let mut rows = vec![answering(40, 0).with_match(150), answering(20, 0)];
+    rows.resize(8, answering(0, 0));
+    let mut world = World::of(&rows);
+    world.prompt = Some((150, BLOCK_TOKENS));
+    world.speeds = SpeedLearner::default().update(&world.view, world.now);
+    let mut scores = [0.0; 2];
+    scorer("cost-scorer", "").score(&world.context(), &world.candidates()[..2], &mut scores);
+    assert!(scores[1] < scores[0], "{scores:?}");
+}
+
+#[test]
 fn a_hot_prefix_spreads_when_requests_wait_for_a_place_though_nothing_is_left_to_read() {
     let sent_a_second_ago = |world: &mut World| {
         world.view.members[0]

@@ -342,7 +342,7 @@ fn herd(seed: u64, gossip: bool) -> f64 {
         let view = &world.replicas[from].view;
         candidates(view, None, &mut among);
         let headers = HeaderList::default();
-        let context = PickContext::new(view, (world.now, 2 * SECOND), &headers);
+        let context = PickContext::new(view, world.now, 2 * SECOND, &headers);
         let picked = checked.scheduler.pick(&context, &among, &mut world.random, &mut scratch);
         let to = picked.unwrap().first().0 as usize;
         if gossip {

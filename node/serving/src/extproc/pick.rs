@@ -36,7 +36,7 @@ pub(super) fn pick(
     let service = Arc::clone(&context.service);
     let view = service.view.load();
     let subset = request.subset.as_ref().filter(|_| service.behaviour.apply_subset);
-    context.candidates.find(&view, subset, (now, service.behaviour.load_age_max));
+    context.candidates.find(&view, subset, now, service.behaviour.load_age_max);
     let has_candidates = !context.candidates.usual().is_empty();
     let mut pick = record.new_pick(now);
     let picked = if !has_candidates {
@@ -143,7 +143,6 @@ fn pick_best(
         pick.figures.prompt_blocks = prompt.blocks;
         pick.figures.block_tokens = prompt.block_tokens;
     }
-    let times = (pick.started_at, service.behaviour.load_age_max);
     let pick_context = PickContext {
         model: record.target_model(),
         prompt,
@@ -155,7 +154,7 @@ fn pick_best(
         speeds: service.speeds.load(),
         priority: record.priority,
         draw: random.u64(..),
-        ..PickContext::new(view, times, &request.headers)
+        ..PickContext::new(view, pick.started_at, service.behaviour.load_age_max, &request.headers)
     };
     pick.figures.set_aside = counted(candidates.set_aside().len());
     let candidates = candidates.usual();

@@ -16,7 +16,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use convoy_picking::{
     endpoints::{Member, PoolSpeeds, ProjectedLoad, PromptWork, View},
-    scheduling::{Candidate, Decision, PromptMatch, RequestCost, Scored},
+    scheduling::{Candidate, CandidateRequests, Decision, PromptMatch, RequestCost, Scored},
 };
 use convoy_proto::admin::RequestCostReport;
 
@@ -210,8 +210,13 @@ impl PickScores<'_> {
         recent: &mut RecentPick,
     ) {
         rank(&self.decision, kept, ranking);
+        let load = |Scored { candidate, .. }| {
+            self.view.members.get(candidate.0 as usize)?.load(now, self.load_age_max)
+        };
+        let loads = self.decision.totals().filter_map(load);
+        let among = self.decision.goes_by_cost().then(|| CandidateRequests::of(loads));
         for &(position, scored) in &*ranking {
-            let Some(considered) = self.considered(scored, now) else { continue };
+            let Some(considered) = self.considered(scored, among, now) else { continue };
             recent.considered.push(considered);
             let scores = self
                 .decision
@@ -221,7 +226,13 @@ impl PickScores<'_> {
         }
     }
 
-    fn considered(&self, Scored { candidate, score }: Scored, now: Instant) -> Option<Considered> {
+    /// It has a cost if the requests `among` all candidates are given.
+    fn considered(
+        &self,
+        Scored { candidate, score }: Scored,
+        among: Option<CandidateRequests>,
+        now: Instant,
+    ) -> Option<Considered> {
         let member = self.view.members.get(candidate.0 as usize)?;
         let load = member.load(now, self.load_age_max);
         let kv_used_ratio = load.and_then(|load| load.kv_used_ratio());
@@ -234,7 +245,7 @@ impl PickScores<'_> {
             running_requests: load.and_then(|load| load.running_requests()),
             kv_used_ratio: kv_used_ratio.map(short),
             in_flight_requests: member.endpoint.in_flight.requests(),
-            cost: self.decision.goes_by_cost().then(|| self.cost(member, load, candidate, now)),
+            cost: among.map(|among| self.cost(member, load, candidate, among, now)),
         })
     }
 
@@ -243,11 +254,12 @@ impl PickScores<'_> {
         member: &Member,
         load: Option<ProjectedLoad<'_>>,
         candidate: Candidate,
+        among: CandidateRequests,
         now: Instant,
     ) -> RequestCostReport {
         let held = self.prompt.map_or(0, |prompt| prompt.matched_tokens(candidate));
         let work = PromptWork::of(self.prompt_tokens.saturating_sub(held), self.prompt_tokens);
-        let cost = RequestCost::at(&member.endpoint, load, work, &self.speeds, now);
+        let cost = RequestCost::at(&member.endpoint, load, work, among, &self.speeds, now);
         let [wait_s, read_s, busy_s, delay_s, full_s] =
             [cost.wait_s, cost.reads_s, cost.busy_s, cost.delay_s, cost.full_s].map(short);
         RequestCostReport { wait_s, read_s, busy_s, delay_s, full_s }

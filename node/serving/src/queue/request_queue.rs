@@ -329,10 +329,10 @@ impl RequestQueue {
     ) -> (T, bool) {
         let QueueArguments { detector, view, speeds, load_age_max, .. } = &self.0.arguments;
         let (view, mut all, headers) = (view.load(), Candidates::default(), HeaderList::default());
-        all.find_serving(&view, None, (now, *load_age_max));
+        all.find_serving(&view, None, now, *load_age_max);
         let context = PickContext {
             speeds: speeds.load(),
-            ..PickContext::new(&view, (now, *load_age_max), &headers)
+            ..PickContext::new(&view, now, *load_age_max, &headers)
         };
         (find(&*detector.plugin, &context, all.usual()), all.usual().is_empty())
     }

@@ -178,11 +178,11 @@ pub(super) fn may_go(
         return true;
     }
     let view = service.view.load();
-    let times = (now, service.behaviour.load_age_max);
-    all.find_serving(&view, None, times);
+    let load_age_max = service.behaviour.load_age_max;
+    all.find_serving(&view, None, now, load_age_max);
     let pool = PickContext {
         speeds: service.speeds.load(),
-        ..PickContext::new(&view, times, &request.headers)
+        ..PickContext::new(&view, now, load_age_max, &request.headers)
     };
     let has_room = queue.has_room(record.priority, &pool, all.usual());
     if has_room {
