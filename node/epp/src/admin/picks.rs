@@ -80,6 +80,9 @@ fn report(
     let prefill =
         recent.prefill.map(|(profile, _)| stage(profiles.get(profile), reading, &mut scores));
     let (endpoint, refusal, why) = match &recent.pick.outcome {
+        PickOutcome::Picked(endpoint) if recent.pick.is_trial => {
+            (Some(*endpoint), None, format!("a trial of an endpoint that failed; {why}"))
+        }
         PickOutcome::Picked(endpoint) => (Some(*endpoint), None, why),
         PickOutcome::Refused(refusal) => {
             (None, Some(refusal.to_string()), "no endpoint was picked".into())
@@ -154,6 +157,9 @@ fn why(candidates: &[CandidateReport], scorers: &[ScorerReport], noise: f64) -> 
         let behind = -ahead;
         return format!("the picker's choice, though {} scored {behind:.2} more", next.endpoint);
     }
+    if let ([_only], Some(why)) = (scorers, why_cheaper(picked, next)) {
+        return why;
+    }
     let lead = |scorer: &ScorerReport| {
         let score = |of: &CandidateReport| of.scores.get(&scorer.name).copied().unwrap_or(0.0);
         f64::from(score(picked) - score(next)) * scorer.weight
@@ -161,6 +167,27 @@ fn why(candidates: &[CandidateReport], scorers: &[ScorerReport], noise: f64) -> 
     let most = scorers.iter().max_by(|a, b| lead(a).total_cmp(&lead(b)));
     let most = most.map_or("", |scorer| &scorer.name);
     format!("{ahead:.2} ahead of {}, most of it by {most}", next.endpoint)
+}
+
+/// Names the part of the cost that saves most; `None` if `picked` is not known to cost less.
+fn why_cheaper(picked: &CandidateReport, next: &CandidateReport) -> Option<String> {
+    let (here, there) = picked.cost.zip(next.cost)?;
+    let savings = [
+        (there.wait_s - here.wait_s, "it has less to do first"),
+        (
+            there.read_s + there.busy_s - here.read_s - here.busy_s,
+            if next.matched_blocks < picked.matched_blocks {
+                "it holds more of the prompt"
+            } else {
+                "it reads faster"
+            },
+        ),
+        (there.delay_s - here.delay_s, "fewer requests are delayed there"),
+        (there.full_s - here.full_s, "its cache has more room"),
+    ];
+    let saved_s: f32 = savings.iter().map(|(saved_s, _)| saved_s).sum();
+    let (_, since) = savings.into_iter().max_by(|(a, _), (b, _)| a.total_cmp(b))?;
+    (0.0 < saved_s).then(|| format!("{saved_s:.3} s cheaper than {}: {since}", next.endpoint))
 }
 
 /// Names one endpoint by its address, several by their number.
@@ -176,6 +203,7 @@ mod tests {
     use std::net::SocketAddr;
 
     use convoy_picking::scheduling::NOISE;
+    use convoy_proto::admin::RequestCostReport;
 
     use super::*;
 
@@ -204,6 +232,38 @@ mod tests {
     fn the_scorer_that_made_most_of_the_difference_is_named() {
         check(&[(0.0, 1.0), (1.0, 0.0)], "1.00 ahead of 10.0.0.2:80, most of it by prefix");
         check(&[(1.0, 0.5), (0.5, 0.5)], "1.00 ahead of 10.0.0.2:80, most of it by queue");
+    }
+
+    #[test]
+    fn the_part_of_the_cost_that_saves_most_is_named() {
+        let candidate = |number, score, matched_blocks, parts: [f32; 5]| {
+            let [wait_s, read_s, busy_s, delay_s, full_s] = parts;
+            CandidateReport {
+                endpoint: SocketAddr::from(([10, 0, 0, number], 80)),
+                score,
+                scores: [("cost".to_owned(), score)].into(),
+                matched_blocks,
+                waiting: None,
+                running: None,
+                kv_used: None,
+                in_flight: 0,
+                cost: Some(RequestCostReport { wait_s, read_s, busy_s, delay_s, full_s }),
+            }
+        };
+        let scorers = [ScorerReport { name: "cost".to_owned(), weight: 1.0 }];
+        // Rows are the other's matched blocks and parts. The picked one holds a block, and each part is 0.25 s.
+        let rows = [
+            (1, [1.0, 0.25, 0.25, 0.5, 0.25], "it has less to do first"),
+            (0, [0.75, 0.75, 0.5, 0.0, 0.25], "it holds more of the prompt"),
+            (1, [0.25, 1.25, 0.25, 0.25, 0.25], "it reads faster"),
+            (1, [0.25, 0.25, 0.25, 1.25, 0.25], "fewer requests are delayed there"),
+            (1, [0.25, 0.25, 0.25, 0.25, 1.25], "its cache has more room"),
+        ];
+        for (matched, parts, since) in rows {
+            let both = [candidate(1, 1.0, 1, [0.25; 5]), candidate(2, 0.5, matched, parts)];
+            let expected = format!("1.000 s cheaper than 10.0.0.2:80: {since}");
+            assert_eq!(why(&both, &scorers, NOISE), expected);
+        }
     }
 
     #[test]

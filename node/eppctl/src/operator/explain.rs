@@ -65,7 +65,9 @@ fn one(pick: &PickReport, scorers: &[ScorerReport], width: Option<usize>) -> Str
     }
     if 0 < pick.figures.set_aside {
         let set_aside = pick.figures.set_aside;
-        push(format!("endpoints set aside, since they fail, sleep or are new: {set_aside}"));
+        push(format!(
+            "endpoints set aside, since they fail, sleep (see eppctl status) or are new: {set_aside}"
+        ));
     }
     if 0 < pick.figures.filtered_out {
         push(format!("endpoints that filters left out: {}", pick.figures.filtered_out));

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 
 use super::{
     incoming_request::IncomingRequest,
+    outcome,
     picked_endpoint::{PickedEndpoint, PromptReading},
     recent_picks::PickScores,
     record::{PickOutcome, PickRecord, RequestRecord},
@@ -181,6 +182,7 @@ fn pick_best(
     let reader = decision.prefill().unwrap_or(decision.first());
     let tokens = prompt.map_or(0, |prompt| prompt.unmatched_tokens(reader));
     pick.matched_blocks = Some(matched);
+    pick.is_trial = outcome::is_troubled(first);
     pick.is_old = prefixes.zip(prompt).is_some_and(|(prefixes, prompt)| {
         prefixes.last_uses.is_old(first, prompt.names, matched, pick.started_at)
     });

@@ -65,6 +65,8 @@ pub struct PickRecord {
     pub matched_blocks: Option<u32>,
     /// Whether the endpoint has replaced half of its cache since it was last sent those blocks.
     pub is_old: bool,
+    /// Whether the endpoint has failed lately, and this request tries it again.
+    pub is_trial: bool,
     /// Zeros if its prompt was not read.
     pub prompt: PromptLength,
 }
@@ -155,6 +157,7 @@ impl PickRecord {
             figures: PickFigures::default(),
             matched_blocks: None,
             is_old: false,
+            is_trial: false,
             prompt: PromptLength::default(),
         }
     }

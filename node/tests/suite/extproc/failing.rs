@@ -1,7 +1,7 @@
 //! What the picker makes of endpoints that fail requests, and of their prompts.
 
 use convoy_proto::{
-    admin::{EndpointStatus, StatusReport},
+    admin::{EndpointStatus, PicksReport, StatusReport},
     ext_proc::ProcessingRequest,
 };
 use convoy_tests::processes::eventually;
@@ -73,6 +73,20 @@ async fn only_errors_of_the_server_count_as_its_failures() {
         ask(&gateway, &row.to_string(), answer).await;
         assert_eq!(endpoints(&picker).await[0].failures, failures, "row {row}");
     }
+}
+
+#[tokio::test]
+async fn the_pick_of_an_endpoint_that_failed_is_explained_as_a_trial() {
+    let picker = Picker::with_flags(&[]).await;
+    let gateway = picker.gateway().await;
+    for answer in ["500", "200"] {
+        ask(&gateway, "a", status(answer)).await;
+    }
+    let report: PicksReport =
+        serde_json::from_slice(&admin::get(&picker, "/v1/picks").await.body).unwrap();
+    let reasons: Vec<_> = report.picks.iter().map(|pick| &pick.why).collect();
+    let only = "it was the only candidate";
+    assert_eq!(reasons, [&format!("a trial of an endpoint that failed; {only}"), only]);
 }
 
 #[tokio::test]

@@ -261,7 +261,7 @@ pub(in crate::admin) static ENDPOINT_REJECTS: ProblemKind = ProblemKind {
 pub(in crate::admin) static REQUESTS_PILED: ProblemKind = ProblemKind {
     name: "requests-piled",
     seen: "the configured scorers pile requests up at an endpoint while another one is idle",
-    effect: "they wait longer than another endpoint would take to read their prompts",
+    effect: "they lose more time there than another endpoint would take to read their prompts",
     next: "make cost-scorer the only scorer of the profile (docs/plugins.md)",
 };
 

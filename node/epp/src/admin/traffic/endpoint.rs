@@ -33,6 +33,12 @@ const TOKENS_MIN: u64 = 32;
 /// A first token that comes sooner is not slow, however fast the others are.
 const FELT_MS: u64 = 500;
 
+/// Nor is an answer that comes faster than this, which is several times what people read.
+const FELT_TOKENS_PER_S: f64 = 50.0;
+
+/// Engines run hundreds of requests before one waits. So many slow each other down.
+const PILE_RUNNING_MIN: u32 = 16;
+
 /// What is kept of one incarnation of an endpoint.
 #[derive(Debug)]
 pub(super) struct EndpointHistory {
@@ -145,10 +151,12 @@ impl EndpointHistory {
         let (used, waiting) =
             (load.kv_used_ratio.unwrap_or(0.0), load.waiting_requests.unwrap_or(0));
         count(&mut self.full_looks, FULL_RATIO <= used);
-        count(&mut self.piled_looks, has_idle_peer && CASES_MIN <= waiting.into());
+        let running = load.running_requests.unwrap_or(0);
+        let is_pile = CASES_MIN <= waiting.into() || PILE_RUNNING_MIN <= running;
+        count(&mut self.piled_looks, has_idle_peer && is_pile);
         if LASTING_LOOKS <= self.piled_looks {
             let what = format!(
-                "has {waiting} requests waiting while another endpoint is idle: the scorers pile them up"
+                "has {waiting} requests waiting and {running} running while another endpoint is idle: the scorers pile them up"
             );
             return Some((&kinds::REQUESTS_PILED, what));
         }
@@ -206,7 +214,10 @@ fn slow(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointVerd
     let is_avoided = SLOW_FACTOR <= member.endpoint.in_flight.reading().slowness();
     let first_ms = here.first_token_ms.zip(there.first_token_ms);
     let is_felt = first_ms.is_some_and(|(here, there)| FELT_MS.max(there << SLOW_STEPS) <= here);
-    if (is_avoided && is_felt) || (SLOW_STEPS..LATE_STEPS).any(is_late) {
+    // An endpoint that gets the long prompts is late, but no slower for each token.
+    let token_times = own.token_reading_us().zip(peers.token_reading_us());
+    let reads_as_fast = token_times.is_some_and(|(here, there)| here < 2.0 * there);
+    if (is_avoided && is_felt) || (!reads_as_fast && (SLOW_STEPS..LATE_STEPS).any(is_late)) {
         let (here, there) = first_ms?;
         let what = format!("is slow: a first token takes {here} ms, at the others {there} ms");
         return Some((&kinds::ENDPOINT_SLOW, what));
@@ -216,7 +227,7 @@ fn slow(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointVerd
         TOKENS_MIN <= sums.of(AnswerSum::OutputTokens) && CASES_MIN <= sums.of(AnswerSum::Answered)
     };
     let what = || format!("is slow: it writes {here:.0} tokens a second, the others {there:.0}");
-    (is_known(own) && is_known(peers) && SLOW_FACTOR * here <= there)
+    (is_known(own) && is_known(peers) && here < FELT_TOKENS_PER_S && SLOW_FACTOR * here <= there)
         .then(|| (&kinds::ENDPOINT_SLOW, what()))
 }
 

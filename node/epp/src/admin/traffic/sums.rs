@@ -44,6 +44,13 @@ impl TrafficSums {
         (step..LATE_STEPS).map(|step| self.at(AnswerSum::Late as usize + step)).sum()
     }
 
+    /// The time to first tokens for each token that was not cached; `None` if engines do not tell those.
+    pub(super) fn token_reading_us(&self) -> Option<f64> {
+        let read =
+            self.of(AnswerSum::PromptTokens).saturating_sub(self.of(AnswerSum::CachedTokens));
+        (0 < read).then(|| share(self.of(AnswerSum::FirstTokenUs), read))
+    }
+
     pub(super) fn add(&mut self, more: &Self) {
         for (position, more) in more.0.iter().enumerate().filter(|(_, more)| 0 < **more) {
             self.add_at(position, *more);

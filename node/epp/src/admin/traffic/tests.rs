@@ -138,6 +138,39 @@ fn one_late_answer_counts_only_where_picks_have_found_the_engine_slow() {
 }
 
 #[test]
+fn many_running_requests_beside_an_idle_endpoint_are_a_pile_though_none_waits() {
+    for (running, expected) in [(15, ""), (16, "requests-piled")] {
+        check(expected, |pool| {
+            let (waiting_requests, running_requests) = (Some(0), Some(running));
+            let load = Load { waiting_requests, running_requests, ..Load::default() };
+            pool.view.members[0].sample = Some(Arc::new(Sample::new(load, clock::now())));
+        });
+    }
+}
+
+#[test]
+fn an_endpoint_that_is_late_because_its_prompts_are_long_is_not_slow() {
+    for (prompt_tokens, expected) in [(100_000, ""), (1000, "endpoint-slow")] {
+        check(expected, |pool| {
+            pool.answer(0, 20, 5000);
+            for (at, tokens) in [prompt_tokens, 1000, 1000].into_iter().enumerate() {
+                pool.at(at).answers().add(AnswerSum::PromptTokens, 20 * tokens);
+            }
+        });
+    }
+}
+
+#[test]
+fn an_endpoint_that_writes_fast_is_not_slow_beside_faster_ones() {
+    check("", |pool| {
+        pool.answer(0, 20, 50);
+        for (at, tokens) in [10_000, 1_000_000, 1_000_000].into_iter().enumerate() {
+            pool.at(at).answers().wrote(tokens, Duration::from_secs(1));
+        }
+    });
+}
+
+#[test]
 fn an_engine_that_works_on_a_long_answer_does_not_hang() {
     let mut used = 0.1;
     check("", |pool| {

@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use convoy_formats::{Api, Scanner};
+use convoy_formats::{AnswerText, Api, Scanner};
 use convoy_picking::endpoints::{
     EndpointKey, ListedEndpoint, Load, PoolEndpoint, PoolEvent, PoolRecords, Sample, ScrapedLoad,
     View,
 };
 use convoy_serving::{
     fixture::{endpoint, parameters, settings, view},
-    prefix::{Prefixes, PromptQuery, PromptScratch, SightingLimits},
+    prefix::{AnswerChain, Prefixes, PromptQuery, PromptScratch, SightingLimits},
     published::PublishedView,
 };
 use convoy_supervision::{Supervisor, rewire};
@@ -126,6 +126,19 @@ async fn a_sighting_counts_at_once_and_goes_on_counting_from_the_index() {
     })
     .await;
     assert_eq!(fixture.matched(&prompt("abcd")), [0, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_enters_the_index_though_no_request_follows_it() {
+    let one = endpoint("a", 0);
+    let fixture = Fixture::new(&[&one]);
+    fixture.start().await;
+    let reader = AnswerText::new(Api::Completions, false).unwrap();
+    let mut answer = AnswerChain::after(&mut fixture.look_up("a"), None, reader).unwrap();
+    answer.feed(format!(r#"{{"text":"{}"}}"#, prompt("aa")).as_bytes(), &fixture.prefixes);
+    answer.finish(&one, &fixture.prefixes, clock::now());
+    assert_eq!(fixture.matched(&prompt("aab")), [2]);
+    eventually(|| fixture.prefixes.overlay().memberships == 2).await;
 }
 
 #[tokio::test]
