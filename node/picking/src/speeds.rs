@@ -1,13 +1,17 @@
 //! Learns how fast the pool's engines read prompts and write answers, from their answers.
 
 mod fit;
+mod places;
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
 };
 
-use self::fit::{Assumption, LeastSquares, PARTS, Parts};
+use self::{
+    fit::{Assumption, LeastSquares, PARTS, Parts},
+    places::EnginePlaces,
+};
 use crate::endpoints::{InFlight, Member, PoolSpeeds, PromptWork, ReadingNews, ReadingTimes, View};
 
 /// The seconds that one token of an answer is assumed to take.
@@ -77,6 +81,7 @@ struct EngineTimes {
     life: InFlight,
     took_s: f64,
     parts: Parts,
+    places: EnginePlaces,
 }
 
 #[derive(Debug, Default)]
@@ -140,6 +145,12 @@ impl SpeedLearner {
                 has_read = true;
                 self.read(endpoint.slot, &endpoint.in_flight, &news.read);
             }
+            if let Some((engine, sample)) =
+                self.engines.get_mut(&endpoint.slot).zip(member.sample.as_deref())
+            {
+                engine.places.observe_page(sample, now);
+                endpoint.in_flight.reading().set_place_wait(engine.places.wait());
+            }
         }
         self.engines.values_mut().for_each(|engine| engine.forget_slowness(elapsed));
         if has_read {
@@ -185,7 +196,9 @@ impl SpeedLearner {
             life: life.clone(),
             took_s: 0.0,
             parts: [0.0; PARTS],
+            places: EnginePlaces::default(),
         });
+        engine.places.observe_time(float(prompts), took_s, life.reading().slowness() * expected_s);
         engine.took_s += took_s;
         for (sum, part) in engine.parts.iter_mut().zip(parts) {
             *sum += part;

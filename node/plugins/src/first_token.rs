@@ -34,6 +34,7 @@ pub(crate) fn tokens_ahead(context: &PickContext<'_>, candidate: Candidate) -> f
 
 /// The seconds until the first token.
 pub(crate) fn seconds(context: &PickContext<'_>, candidate: Candidate) -> f64 {
+    // A crowd delays other answers, not this first token.
     let Some(cost) = context.cost(candidate, CandidateRequests::default()) else {
         return f64::INFINITY;
     };

@@ -45,6 +45,9 @@ pub struct PickReport {
     pub why: String,
     #[serde(flatten)]
     pub figures: PickFigures,
+    /// The first few of the endpoints that were set aside.
+    #[serde(default)]
+    pub set_aside_endpoints: Vec<SocketAddr>,
     /// The best of the endpoints that were scored.
     pub candidates: Vec<CandidateReport>,
     /// The pick of the endpoint that reads the prompt, if that is another one.

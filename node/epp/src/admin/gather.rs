@@ -374,6 +374,7 @@ impl Sources {
         let (all, others) = (look.replicas.iter(), look.replicas.iter().skip(1));
         Facts {
             siblings,
+            has_no_peers: self.log.links().is_none(),
             is_of_all_pools: self.is_of_all_pools(),
             configuration_refused: self.pool.configuration.refusal.clone(),
             unreachable: self.unreachable(now),

@@ -81,7 +81,7 @@ fn report(
         recent.prefill.map(|(profile, _)| stage(profiles.get(profile), reading, &mut scores));
     let (endpoint, refusal, why) = match &recent.pick.outcome {
         PickOutcome::Picked(endpoint) if recent.pick.is_trial => {
-            (Some(*endpoint), None, format!("a trial of an endpoint that failed; {why}"))
+            (Some(*endpoint), None, format!("it tries an endpoint that has failed lately; {why}"))
         }
         PickOutcome::Picked(endpoint) => (Some(*endpoint), None, why),
         PickOutcome::Refused(refusal) => {
@@ -100,6 +100,7 @@ fn report(
         refusal,
         why,
         figures: recent.pick.figures,
+        set_aside_endpoints: recent.set_aside.clone(),
         candidates,
         prefill,
     }
@@ -172,6 +173,11 @@ fn why(candidates: &[CandidateReport], scorers: &[ScorerReport], noise: f64) -> 
 /// Names the part of the cost that saves most; `None` if `picked` is not known to cost less.
 fn why_cheaper(picked: &CandidateReport, next: &CandidateReport) -> Option<String> {
     let (here, there) = picked.cost.zip(next.cost)?;
+    let has_load =
+        |one: &CandidateReport| one.running.or(one.waiting).is_some() || one.kv_used.is_some();
+    if has_load(picked) && !has_load(next) {
+        return Some(format!("ahead of {}, whose load is not known", next.endpoint));
+    }
     let savings = [
         (there.wait_s - here.wait_s, "it has less to do first"),
         (
@@ -183,11 +189,11 @@ fn why_cheaper(picked: &CandidateReport, next: &CandidateReport) -> Option<Strin
             },
         ),
         (there.delay_s - here.delay_s, "fewer requests are delayed there"),
-        (there.full_s - here.full_s, "its cache has more room"),
+        (there.full_s - here.full_s, "fewer prompt tokens are under way there"),
     ];
     let saved_s: f32 = savings.iter().map(|(saved_s, _)| saved_s).sum();
     let (_, since) = savings.into_iter().max_by(|(a, _), (b, _)| a.total_cmp(b))?;
-    (0.0 < saved_s).then(|| format!("{saved_s:.3} s cheaper than {}: {since}", next.endpoint))
+    (0.0 < saved_s).then(|| format!("costs {saved_s:.3} s less than {}: {since}", next.endpoint))
 }
 
 /// Names one endpoint by its address, several by their number.
@@ -244,7 +250,7 @@ mod tests {
                 scores: [("cost".to_owned(), score)].into(),
                 matched_blocks,
                 waiting: None,
-                running: None,
+                running: Some(0),
                 kv_used: None,
                 in_flight: 0,
                 cost: Some(RequestCostReport { wait_s, read_s, busy_s, delay_s, full_s }),
@@ -257,13 +263,16 @@ mod tests {
             (0, [0.75, 0.75, 0.5, 0.0, 0.25], "it holds more of the prompt"),
             (1, [0.25, 1.25, 0.25, 0.25, 0.25], "it reads faster"),
             (1, [0.25, 0.25, 0.25, 1.25, 0.25], "fewer requests are delayed there"),
-            (1, [0.25, 0.25, 0.25, 0.25, 1.25], "its cache has more room"),
+            (1, [0.25, 0.25, 0.25, 0.25, 1.25], "fewer prompt tokens are under way there"),
         ];
         for (matched, parts, since) in rows {
             let both = [candidate(1, 1.0, 1, [0.25; 5]), candidate(2, 0.5, matched, parts)];
-            let expected = format!("1.000 s cheaper than 10.0.0.2:80: {since}");
+            let expected = format!("costs 1.000 s less than 10.0.0.2:80: {since}");
             assert_eq!(why(&both, &scorers, NOISE), expected);
         }
+        let silent = CandidateReport { running: None, ..candidate(2, 0.0, 1, [0.5; 5]) };
+        let why = why(&[candidate(1, 1.0, 1, [0.25; 5]), silent], &scorers, NOISE);
+        assert_eq!(why, "ahead of 10.0.0.2:80, whose load is not known");
     }
 
     #[test]

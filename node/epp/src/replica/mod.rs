@@ -175,6 +175,8 @@ async fn serve(
         }
     }
     if let Err(refused) = log.check_secret() {
+        // Stopping takes some seconds, and the error is printed after it.
+        tracing::error!("{refused}");
         return refused.into();
     }
     readiness.set(LifePhase::Serving);

@@ -64,10 +64,10 @@ fn one(pick: &PickReport, scorers: &[ScorerReport], width: Option<usize>) -> Str
         push(format!("its prompt took no part: {}", unread(reason)));
     }
     if 0 < pick.figures.set_aside {
-        let set_aside = pick.figures.set_aside;
-        push(format!(
-            "endpoints set aside, since they fail, sleep (see eppctl status) or are new: {set_aside}"
-        ));
+        let named = pick.set_aside_endpoints.iter().map(ToString::to_string);
+        let others = (pick.figures.set_aside as usize).saturating_sub(named.len());
+        let all: Vec<_> = named.chain((0 < others).then(|| format!("{others} others"))).collect();
+        push(format!("set aside, since they fail, sleep or are new: {}", all.join(", ")));
     }
     if 0 < pick.figures.filtered_out {
         push(format!("endpoints that filters left out: {}", pick.figures.filtered_out));

@@ -52,6 +52,14 @@ pub struct ReadingNews {
     pub read: ReadingTimes,
 }
 
+/// How long a request waits at an engine that runs as many as it can.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlaceWait {
+    /// Requests that it runs at once.
+    pub places: u32,
+    pub wait: Duration,
+}
+
 /// One incarnation of an endpoint, as a reader of prompts.
 #[derive(Debug, Default)]
 pub struct EndpointReading {
@@ -68,6 +76,9 @@ pub struct EndpointReading {
     busy: BusyPeriod,
     /// This engine's time over that of the pool's engines, as the bits of an `f32`; 0 if unknown.
     slowness: AtomicU32,
+    /// The parts of its [`PlaceWait`]; no time if there is none.
+    places: AtomicU32,
+    place_wait_us: AtomicU64,
     news: NewsCounters,
 }
 
@@ -155,7 +166,7 @@ const LEAST_OF_TOKENS: u64 = 16;
 const LEFT_MIN: f64 = 0.1;
 
 /// An engine that takes this many times longer than estimated is not just reading.
-const HELD_UP_FACTOR: f64 = 2.0;
+pub(crate) const HELD_UP_FACTOR: f64 = 2.0;
 
 impl EndpointReading {
     /// Counts a prompt whose first token will be seen.
@@ -234,6 +245,18 @@ impl EndpointReading {
 
     pub fn set_slowness(&self, slowness: f32) {
         self.slowness.store(slowness.to_bits(), Relaxed);
+    }
+
+    pub fn set_place_wait(&self, wait: Option<PlaceWait>) {
+        let (places, wait_us) = wait.map_or((0, 0), |known| (known.places, micros(known.wait)));
+        self.places.store(places, Relaxed);
+        self.place_wait_us.store(wait_us, Relaxed);
+    }
+
+    /// The seconds that one more request waits for a place while the engine has so many `requests`.
+    pub fn seconds_for_place(&self, requests: u32) -> f64 {
+        let is_full = self.places.load(Relaxed) <= requests;
+        if is_full { seconds(self.place_wait_us.load(Relaxed)) } else { 0.0 }
     }
 
     /// The seconds until the engine has read what it was sent.

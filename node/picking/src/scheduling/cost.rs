@@ -27,7 +27,7 @@ const CROWD_MARGIN: f64 = 2.0;
 /// The parts of the sum.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct RequestCost {
-    /// Until the engine has read what it was sent before.
+    /// Until the engine has read what it was sent before, and has a place for this request.
     pub wait_s: f64,
     /// From then on until it has read this prompt.
     pub reads_s: f64,
@@ -79,16 +79,20 @@ impl RequestCost {
         let reading = endpoint.in_flight.reading();
         let has_queue = load.is_some_and(|load| 0 < load.waiting_requests().unwrap_or(0));
         let held_up_s = has_queue.then(|| reading.seconds_held_up(speeds, now)).flatten();
-        let wait_s = reading.seconds_left(speeds, now).max(held_up_s.unwrap_or(0.0));
+        let ahead_s = reading.seconds_left(speeds, now).max(held_up_s.unwrap_or(0.0));
+        let requests = load.and_then(|load| load.requests());
+        let place_s = requests.map_or(0.0, |requests| reading.seconds_for_place(requests));
         let work_s = speeds.reading_seconds(work);
         let reads_s = reading.slowness() * work_s;
         let crowd_s = speeds.slowdown * CROWDED_S * among.crowd(load);
+        // Whoever comes next waits for this one's place, and for its prompt.
+        let blocks_s = place_s + reads_s;
         Self {
-            wait_s,
+            wait_s: ahead_s + place_s,
             reads_s,
             // The pool loses the same work, whichever engine does it.
             busy_s: (speeds.slowdown - 1.0) * work_s,
-            delay_s: speeds.arrivals * reads_s * (wait_s + reads_s / 2.0) + crowd_s,
+            delay_s: speeds.arrivals * blocks_s * (ahead_s + blocks_s / 2.0) + crowd_s,
             full_s: FULL_S * used_share(reading.held_tokens(), load),
         }
     }

@@ -3,11 +3,12 @@
 use std::{
     collections::VecDeque,
     ops::RangeInclusive,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use convoy_picking::{
-    endpoints::{Load, PromptWork},
+    endpoints::{Load, PromptWork, Sample},
     scheduling::fixture::{Row, World, kv_used, loaded},
     speeds::SpeedLearner,
 };
@@ -178,6 +179,33 @@ fn a_hot_prefix_spreads_when_requests_wait_for_a_place_though_nothing_is_left_to
     };
     assert_eq!(picked_of(answering(4, 1), answering(0, 0), sent_a_second_ago), 1);
     assert_eq!(picked_of(answering(5, 0), answering(0, 0), sent_a_second_ago), 0);
+}
+
+#[test]
+fn a_hot_prefix_spreads_before_a_request_waits_where_others_have_waited_for_a_place() {
+    for (running, expected) in [(3, 0), (4, 1)] {
+        let mut pool = ReadingPool::of(&[1, 1]);
+        pool.world = World::of(&[answering(4, 1).with_match(150), answering(0, 0)]);
+        let holder = pool.world.view.members[0].endpoint.in_flight.clone();
+        // Most prompts are read at once, and two wait.
+        for took_ms in [12; 50].into_iter().chain([700; 2]) {
+            let (work, now) = (PromptWork::of(64, 9600), pool.world.now);
+            holder.reading().started(work, now);
+            holder.reading().read(work, now + Duration::from_millis(took_ms));
+            pool.pass(Duration::from_millis(took_ms));
+        }
+        for (member, running) in pool.world.view.members.iter_mut().zip([running, 0]) {
+            let (running_requests, waiting_requests) = (Some(running), Some(0));
+            let load = Load {
+                running_requests,
+                waiting_requests,
+                kv_used_ratio: Some(0.0),
+                ..Load::default()
+            };
+            member.sample = Some(Arc::new(Sample::new(load, pool.world.now)));
+        }
+        assert_eq!(pool.send(150), expected, "with {running} running");
+    }
 }
 
 #[test]

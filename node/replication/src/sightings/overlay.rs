@@ -22,6 +22,7 @@ use bytes::Bytes;
 use convoy_picking::{
     endpoints::{Member, PoolEndpoint, View},
     scheduling::alike::URGENT_BLOCKS,
+    settings::TOKEN_BYTES,
 };
 use convoy_prefix_index::{
     BlockHash, HashParams, Incarnation, Parameters, SIGHTED_BLOCKS_MAX, Sighted, Stamp, Statistics,
@@ -122,15 +123,22 @@ impl Actor for OverlayKeeper {
         msg: OverlayMessage,
         state: &mut OverlayState,
     ) -> Result<(), ActorProcessingErr> {
-        // They come first, since the next prompt of a conversation continues its answer.
-        while let Ok(answer) = state.answers.try_recv() {
-            state.take(&answer.body, &myself).await;
-        }
         match msg {
-            OverlayMessage::Sighted(sighting) => state.take(&sighting.body, &myself).await,
+            OverlayMessage::Sighted(sighting) => {
+                // The next prompt of a conversation continues its answer.
+                state.take_answers(&myself).await;
+                let added = state.sighted(&sighting.body).await;
+                if state.forward(&sighting.body, &myself) {
+                    state.hints_since.get_or_insert(sighting.body.details().made_at);
+                }
+                if URGENT_BLOCKS <= added {
+                    state.send_hints();
+                }
+            }
             OverlayMessage::Withdrawn(withdrawn) => state.withdrawn(&withdrawn.body),
             OverlayMessage::Hinted(hints) => state.hinted(&hints.body).await,
             OverlayMessage::Check => {
+                state.take_answers(&myself).await;
                 state.check(clock::now());
                 // One after the other, so that checks do not pile up behind sightings.
                 myself.send_after(CHECK_INTERVAL, || OverlayMessage::Check);
@@ -148,7 +156,7 @@ struct OverlayState {
     naming: Naming,
     log: Option<ReplicatedIndex>,
     roads: SightingRoads,
-    /// Sightings of answers. They wait for the next message, a check at the latest: waking this thread costs more than a
+    /// Sightings of answers. They wait for the next prompt or check: waking this thread costs more than a
     /// pick, and the prompt before an answer already leads to the same endpoint.
     answers: Inbox<Sighting>,
     started_at: Instant,
@@ -157,7 +165,7 @@ struct OverlayState {
     /// The incarnations of its endpoints.
     observed: BTreeMap<SocketAddr, ObservedIncarnation>,
     hints: hints::HintBatch,
-    /// When the first of them was made.
+    /// When the first pick among them was made.
     hints_since: Option<Instant>,
     held: Statistics,
     /// Blocks applied since the last yield to other tasks of this thread.
@@ -183,14 +191,12 @@ impl OverlayState {
         }
     }
 
-    /// Adds a sighting of this replica to the index and to the hints.
-    async fn take(&mut self, sighting: &Sighting, myself: &ActorRef<OverlayMessage>) {
-        let added = self.sighted(sighting).await;
-        let is_first = self.forward(sighting);
-        if URGENT_BLOCKS <= added {
-            self.send_hints();
-        } else if is_first {
-            myself.send_after(HINT_DELAY, || OverlayMessage::SendHints);
+    /// Adds the answers that wait to the index and to the hints. Those that come meanwhile wait for the next time.
+    async fn take_answers(&mut self, myself: &ActorRef<OverlayMessage>) {
+        for _ in 0..self.answers.len() {
+            let Ok(answer) = self.answers.try_recv() else { return };
+            self.sighted(&answer.body).await;
+            self.forward(&answer.body, myself);
         }
     }
 
@@ -220,8 +226,8 @@ impl OverlayState {
         added
     }
 
-    /// Adds a sighting to the hints. True if it is the first that waits.
-    fn forward(&mut self, sighting: &Sighting) -> bool {
+    /// Adds a sighting to the hints that are sent next. False if it is not for other replicas.
+    fn forward(&mut self, sighting: &Sighting, myself: &ActorRef<OverlayMessage>) -> bool {
         let seen = sighting.details();
         if seen.chains().naming() != self.naming.number || !self.index.knows(&seen.endpoint) {
             return false;
@@ -230,7 +236,6 @@ impl OverlayState {
         let address = seen.endpoint.key.address;
         let incarnation = self.incarnation(address);
         let was_empty = self.hints.is_empty();
-        self.hints_since.get_or_insert(seen.made_at);
         for chain in seen.chains().iter() {
             if let Some(full) = self.hints.add(address, incarnation, chain) {
                 links.hint(&full);
@@ -238,8 +243,9 @@ impl OverlayState {
         }
         if was_empty {
             links.expect_hints();
+            myself.send_after(HINT_DELAY, || OverlayMessage::SendHints);
         }
-        was_empty
+        true
     }
 
     /// Sends the waiting hints to the other replicas.
@@ -401,12 +407,13 @@ impl OverlayState {
         }
         let settings = self.roads.prefixes.settings;
         if hash.block_bytes() != settings.block_bytes() {
-            let (formed_with, configured) = (hash.block_bytes(), settings.block_bytes());
+            let (formed_with, configured) =
+                (hash.block_bytes() / TOKEN_BYTES, settings.block_tokens);
             tracing::warn!(
                 formed_with,
                 configured,
                 remedy = "to change it, stop all replicas and empty their data directories",
-                "blockSizeTokens has no effect: the cluster keeps the size of blocks (bytes) that it was formed with"
+                "blockSizeTokens has no effect: the cluster keeps the size of blocks that it was formed with"
             );
         }
         let number = self.naming.number.wrapping_add(1);

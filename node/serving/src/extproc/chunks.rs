@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-/// Runs of body bytes that make up one message, in order, without a copy. Each token of a stream is one, and is moved
-/// several times, so there is room for few.
+/// Runs of body bytes that make up one message, in order, without a copy. It is small, since one is moved several
+/// times for each token of a stream.
 pub(super) type BodyChunks = SmallVec<[Bytes; 2]>;
 
 /// Body bytes in one answer at most.

@@ -65,7 +65,7 @@ pub(super) fn pick(
     };
     record.pick = Some(pick);
     if record.has_body {
-        let ThreadContext { scheduling, prompt, reporter, .. } = context;
+        let ThreadContext { candidates, scheduling, prompt, reporter, .. } = context;
         // Without candidates no plugin ran, and the scratch is that of an earlier pick.
         let scheduling = has_candidates.then_some(&*scheduling);
         let decision =
@@ -73,6 +73,7 @@ pub(super) fn pick(
         let scores = decision.map(|decision| PickScores {
             decision,
             view: &view,
+            set_aside: candidates.set_aside(),
             load_age_max: service.behaviour.load_age_max,
             prompt: service.prefixes.as_ref().and_then(|_| prompt.matched()),
             prompt_tokens: prompt_tokens(request, service.prefixes.as_ref().map(|_| &*prompt)),
@@ -182,7 +183,8 @@ fn pick_best(
     let reader = decision.prefill().unwrap_or(decision.first());
     let tokens = prompt.map_or(0, |prompt| prompt.unmatched_tokens(reader));
     pick.matched_blocks = Some(matched);
-    pick.is_trial = outcome::is_troubled(first);
+    pick.is_trial =
+        outcome::is_troubled(first) || prefill.as_deref().is_some_and(outcome::is_troubled);
     pick.is_old = prefixes.zip(prompt).is_some_and(|(prefixes, prompt)| {
         prefixes.last_uses.is_old(first, prompt.names, matched, pick.started_at)
     });

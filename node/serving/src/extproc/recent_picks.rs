@@ -5,7 +5,7 @@
 //! ring, so a full ring allocates nothing. Of a prompt only its size in blocks is kept, never its text.
 
 use std::{
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -28,6 +28,9 @@ pub const RECENT_PICKS_MAX: usize = 2048;
 
 /// Candidates that are kept of one pick, the best first. Two stages share them.
 const CONSIDERED_MAX: usize = 16;
+
+/// Endpoints that are named of those set aside.
+const SET_ASIDE_MAX: usize = 4;
 
 /// The last picks. Clones share them. The default keeps none, at no cost.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +62,8 @@ pub struct RecentPick {
     pub scores: Vec<f32>,
     /// If another endpoint reads the prompt: the profile that picked it, and where its candidates begin in `considered`.
     pub prefill: Option<(usize, usize)>,
+    /// The first of those that were no candidates because they fail, sleep, or are new and busy.
+    pub set_aside: Vec<SocketAddr>,
 }
 
 /// One candidate as the pick saw it. What was not known of its load is `None`.
@@ -153,7 +158,11 @@ impl RecentPicks {
             recent.considered.clear();
             recent.scores.clear();
             recent.prefill = None;
+            recent.set_aside.clear();
             if let Some(scores) = scores {
+                let set_aside = scores.set_aside.iter().take(SET_ASIDE_MAX);
+                let set_aside = set_aside.filter_map(|one| scores.view.members.get(one.0 as usize));
+                recent.set_aside.extend(set_aside.map(|member| member.endpoint.key.address));
                 recent.profile = scores.decision.profile();
                 let prefill = scores.decision.of_prefill();
                 let kept = if prefill.is_some() { CONSIDERED_MAX / 2 } else { CONSIDERED_MAX };
@@ -180,6 +189,7 @@ impl RecentPick {
             considered: Vec::new(),
             scores: Vec::new(),
             prefill: None,
+            set_aside: Vec::new(),
         }
     }
 }
@@ -194,6 +204,7 @@ fn copy(name: &str, into: &mut String) {
 pub(super) struct PickScores<'p> {
     pub(super) decision: Decision<'p>,
     pub(super) view: &'p View,
+    pub(super) set_aside: &'p [Candidate],
     pub(super) load_age_max: Duration,
     pub(super) prompt: Option<PromptMatch<'p>>,
     pub(super) prompt_tokens: u32,
@@ -226,7 +237,7 @@ impl PickScores<'_> {
         }
     }
 
-    /// It has a cost if the requests `among` all candidates are given.
+    /// One candidate as the pick saw it; with its cost if the requests `among` all of them are given.
     fn considered(
         &self,
         Scored { candidate, score }: Scored,

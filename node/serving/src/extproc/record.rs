@@ -65,7 +65,7 @@ pub struct PickRecord {
     pub matched_blocks: Option<u32>,
     /// Whether the endpoint has replaced half of its cache since it was last sent those blocks.
     pub is_old: bool,
-    /// Whether the endpoint has failed lately, and this request tries it again.
+    /// Whether the endpoint, or the one that reads the prompt, has failed lately.
     pub is_trial: bool,
     /// Zeros if its prompt was not read.
     pub prompt: PromptLength,

@@ -70,7 +70,10 @@ impl AnswerChain {
         chains.begin(self.naming);
         chains.push(&[prompt, &self.blocks].concat());
         prefixes.last_uses.used(last, endpoint.slot, now);
-        if let Some(sighting) = prefixes.sight(endpoint, now, &chains, &prefixes.answers) {
+        // When many answers end together, the overlay has to make room among the latest sightings.
+        let intake =
+            if prefixes.latest.is_half_full() { &prefixes.intake } else { &prefixes.answers };
+        if let Some(sighting) = prefixes.sight(endpoint, now, &chains, intake) {
             prefixes.confirm(&sighting);
         }
     }

@@ -1,8 +1,8 @@
 //! The latest sightings, until the overlay has them in its index.
 //!
-//! Through them the next pick sees what this one decided, on whichever thread it runs. A sighting waits for
-//! the overlay a fraction of a millisecond, or until the next one comes, so there are a handful at most, and a pick compares its chains
-//! with those. Chains are compared by binary search, so 2,048 blocks take a dozen steps.
+//! Through them the next pick sees what this one decided, on whichever thread it runs. A prompt waits for
+//! the overlay a fraction of a millisecond, and an answer until the next prompt, a tenth of a second at most. So there are
+//! few, and a pick compares its chains with those. Chains are compared by binary search, so 2,048 blocks take a dozen steps.
 //!
 //! There are no locks: writers and readers swap and read pointers. The bounds are [`SIGHTINGS_MAX`], beyond
 //! which the oldest are dropped, and [`AGE_MAX`].
@@ -30,7 +30,7 @@ const SIGHTINGS_MAX: usize = u64::BITS as usize;
 /// Attempts to find a free place while other threads take those that become free.
 const ATTEMPTS: usize = 4;
 
-/// Older sightings do not count. The overlay takes milliseconds; only sightings that it never received,
+/// Older sightings do not count. The overlay takes far less; only sightings that it never received,
 /// because it was restarting or had too many waiting, become this old.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(10);
 
@@ -73,6 +73,10 @@ impl LatestSightings {
             self.clear_where(|seen| clear.take_if(|oldest| seen.made_at == *oldest).is_some());
         }
         false
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        u64::BITS / 2 <= self.taken.load(Ordering::Relaxed).count_ones()
     }
 
     fn take_place(&self) -> Option<&ArcSwapOption<SightingDetails>> {

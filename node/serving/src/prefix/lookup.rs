@@ -31,6 +31,9 @@ use super::{
 };
 use crate::published::TokenLengths;
 
+/// How many times more sightings may wait for the proposer than for the overlay: it takes them up to a second later.
+const PROPOSALS_PER_SIGHTING: usize = 4;
+
 /// A request whose prompts are looked up. It has no `Debug`, because prompts must not be logged.
 #[derive(Clone, Copy)]
 #[expect(missing_debug_implementations, reason = "it would write the prompt")]
@@ -62,7 +65,7 @@ pub struct Prefixes {
     pub last_uses: Arc<LastUses>,
     pub settings: PrefixSettings,
     pub intake: Intake<Sighting>,
-    /// Takes those of answers, for which the overlay is not woken.
+    /// Takes sightings of answers, without waking the overlay.
     pub answers: Intake<Sighting>,
     pub withdrawals: Intake<Withdrawn>,
     /// Takes those that are to be in the log.
@@ -95,7 +98,7 @@ impl Prefixes {
             intake: Intake::new(limits.sightings_waiting_max),
             answers: Intake::new(limits.sightings_waiting_max),
             withdrawals: Intake::new(limits.sightings_waiting_max),
-            proposals: Intake::new(limits.sightings_waiting_max),
+            proposals: Intake::new(PROPOSALS_PER_SIGHTING * limits.sightings_waiting_max),
             allowance: Arc::new(Allowance::new(limits.sightings_bytes_max)),
             metrics,
             token_lengths,

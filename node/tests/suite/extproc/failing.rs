@@ -1,7 +1,7 @@
 //! What the picker makes of endpoints that fail requests, and of their prompts.
 
 use convoy_proto::{
-    admin::{EndpointStatus, PicksReport, StatusReport},
+    admin::{EndpointStatus, PickReport, PicksReport, StatusReport},
     ext_proc::ProcessingRequest,
 };
 use convoy_tests::processes::eventually;
@@ -47,6 +47,11 @@ async fn report(picker: &Picker) -> StatusReport {
     serde_json::from_slice(&admin::get(picker, "/v1/status").await.body).unwrap()
 }
 
+async fn picks(picker: &Picker) -> Vec<PickReport> {
+    let report = admin::get(picker, "/v1/picks").await;
+    serde_json::from_slice::<PicksReport>(&report.body).unwrap().picks
+}
+
 async fn endpoints(picker: &Picker) -> Vec<EndpointStatus> {
     report(picker).await.endpoints
 }
@@ -82,11 +87,26 @@ async fn the_pick_of_an_endpoint_that_failed_is_explained_as_a_trial() {
     for answer in ["500", "200"] {
         ask(&gateway, "a", status(answer)).await;
     }
-    let report: PicksReport =
-        serde_json::from_slice(&admin::get(&picker, "/v1/picks").await.body).unwrap();
-    let reasons: Vec<_> = report.picks.iter().map(|pick| &pick.why).collect();
+    let picks = picks(&picker).await;
+    let reasons: Vec<_> = picks.iter().map(|pick| &pick.why).collect();
     let only = "it was the only candidate";
-    assert_eq!(reasons, [&format!("a trial of an endpoint that failed; {only}"), only]);
+    assert_eq!(reasons, [&format!("it tries an endpoint that has failed lately; {only}"), only]);
+}
+
+#[tokio::test]
+async fn an_explanation_names_the_endpoint_that_was_set_aside() {
+    let picker = Picker::start(Setup { endpoints: &[ENDPOINT, OTHER], ..Setup::default() }).await;
+    let gateway = picker.gateway().await;
+    // A first failure sets an endpoint aside for a second only.
+    let named = eventually("a pick beside a failing endpoint", TEST_TIMEOUT, async || {
+        ask(&gateway, "a", status("500")).await;
+        let picks = picks(&picker).await;
+        picks.into_iter().find(|pick| pick.figures.set_aside == 1)
+    });
+    let pick = named.await.unwrap();
+    let other = [ENDPOINT, OTHER].map(|one| one.parse().unwrap());
+    let other: Vec<_> = other.into_iter().filter(|&one| Some(one) != pick.endpoint).collect();
+    assert_eq!(pick.set_aside_endpoints, other);
 }
 
 #[tokio::test]

@@ -149,7 +149,7 @@ pub(in crate::admin) static REPLICAS_MISSING: ProblemKind = ProblemKind {
 pub(in crate::admin) static ADDRESS_SILENT: ProblemKind = ProblemKind {
     name: "address-silent",
     seen: "an address in --cluster-peers leads to no other replica",
-    effect: "none, if all replicas take part all the same",
+    effect: "none, unless a replica is missing",
     next: "start the replica there, or correct --cluster-peers",
 };
 

@@ -38,6 +38,8 @@ pub(super) struct Facts {
     pub(super) unreachable: Option<String>,
     /// Replicas beside this one that are no peers of it.
     pub(super) siblings: usize,
+    /// It runs without `--cluster-peers`.
+    pub(super) has_no_peers: bool,
     /// Addresses in `--cluster-peers` that lead to no other replica, and why.
     pub(super) silent: Vec<(String, String)>,
     /// The other replicas that respond, whichever log they take part in.
@@ -330,6 +332,12 @@ fn leader(cluster: &ClusterStatus, found: &mut Vec<Problem>) {
 }
 
 fn replicas(cluster: &ClusterStatus, facts: &Facts, found: &mut Vec<Problem>) {
+    if facts.has_no_peers && 1 < cluster.declared {
+        let declared = cluster.declared;
+        return found.push(kinds::REPLICAS_MISSING.problem(format!(
+            "this replica runs without --cluster-peers, on the data of a cluster of {declared}"
+        )));
+    }
     for ReplicaStatus { name, address, .. } in cluster.replicas.iter().filter(|one| !one.alive) {
         let silent = facts.silent.iter().find(|(silent, _)| Some(silent) == address.as_ref());
         let why = silent.map(|(address, why)| format!(" at {address}: {why}")).unwrap_or_default();

@@ -169,7 +169,12 @@ const POOL: [Row; 15] = [
     ),
 ];
 
-const CLUSTER: [Row; 15] = [
+const CLUSTER: [Row; 16] = [
+    (
+        |s, facts| (s.cluster.declared, facts.has_no_peers) = (3, true),
+        &kinds::REPLICAS_MISSING,
+        "this replica runs without --cluster-peers, on the data of a cluster of 3",
+    ),
     (|s, _| s.cluster.declared = 3, &kinds::CUT_OFF, "this replica reaches none of the others"),
     (
         |_, facts| {

@@ -27,6 +27,9 @@ const FULL_RATIO: f64 = 0.95;
 const SLOW_STEPS: usize = 2;
 const SLOW_FACTOR: f64 = 4.0;
 
+/// Lengths of prompts, and times for each of their tokens, differ by less than this by chance.
+const LONGER_FACTOR: f64 = 2.0;
+
 /// Fewer tokens say little of a speed.
 const TOKENS_MIN: u64 = 32;
 
@@ -36,7 +39,7 @@ const FELT_MS: u64 = 500;
 /// Nor is an answer that comes faster than this, which is several times what people read.
 const FELT_TOKENS_PER_S: f64 = 50.0;
 
-/// Engines run hundreds of requests before one waits. So many slow each other down.
+/// Requests that slow each other down by running together. Engines run hundreds before one waits.
 const PILE_RUNNING_MIN: u32 = 16;
 
 /// What is kept of one incarnation of an endpoint.
@@ -214,10 +217,8 @@ fn slow(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointVerd
     let is_avoided = SLOW_FACTOR <= member.endpoint.in_flight.reading().slowness();
     let first_ms = here.first_token_ms.zip(there.first_token_ms);
     let is_felt = first_ms.is_some_and(|(here, there)| FELT_MS.max(there << SLOW_STEPS) <= here);
-    // An endpoint that gets the long prompts is late, but no slower for each token.
-    let token_times = own.token_reading_us().zip(peers.token_reading_us());
-    let reads_as_fast = token_times.is_some_and(|(here, there)| here < 2.0 * there);
-    if (is_avoided && is_felt) || (!reads_as_fast && (SLOW_STEPS..LATE_STEPS).any(is_late)) {
+    let is_delayed = (SLOW_STEPS..LATE_STEPS).any(is_late) && !has_longer_prompts(own, peers);
+    if (is_avoided && is_felt) || is_delayed {
         let (here, there) = first_ms?;
         let what = format!("is slow: a first token takes {here} ms, at the others {there} ms");
         return Some((&kinds::ENDPOINT_SLOW, what));
@@ -229,6 +230,14 @@ fn slow(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointVerd
     let what = || format!("is slow: it writes {here:.0} tokens a second, the others {there:.0}");
     (is_known(own) && is_known(peers) && here < FELT_TOKENS_PER_S && SLOW_FACTOR * here <= there)
         .then(|| (&kinds::ENDPOINT_SLOW, what()))
+}
+
+/// Whether its first tokens are late by about as much as it has more to read for them.
+fn has_longer_prompts(own: &TrafficSums, peers: &TrafficSums) -> bool {
+    let times = |figure: fn(&TrafficSums) -> Option<f64>| Some(figure(own)? / figure(peers)?);
+    let both =
+        times(TrafficSums::mean_first_token_us).zip(times(TrafficSums::mean_uncached_tokens));
+    both.is_some_and(|(later, longer)| LONGER_FACTOR <= longer && later < LONGER_FACTOR * longer)
 }
 
 /// Whether it could take requests, and has next to none.

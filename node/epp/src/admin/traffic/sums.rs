@@ -44,11 +44,19 @@ impl TrafficSums {
         (step..LATE_STEPS).map(|step| self.at(AnswerSum::Late as usize + step)).sum()
     }
 
-    /// The time to first tokens for each token that was not cached; `None` if engines do not tell those.
-    pub(super) fn token_reading_us(&self) -> Option<f64> {
-        let read =
-            self.of(AnswerSum::PromptTokens).saturating_sub(self.of(AnswerSum::CachedTokens));
-        (0 < read).then(|| share(self.of(AnswerSum::FirstTokenUs), read))
+    pub(super) fn mean_first_token_us(&self) -> Option<f64> {
+        self.per_answer(self.of(AnswerSum::FirstTokenUs))
+    }
+
+    /// `None` if engines do not tell what they found cached.
+    pub(super) fn mean_uncached_tokens(&self) -> Option<f64> {
+        self.per_answer(
+            self.of(AnswerSum::PromptTokens).saturating_sub(self.of(AnswerSum::CachedTokens)),
+        )
+    }
+
+    fn per_answer(&self, sum: u64) -> Option<f64> {
+        (0 < sum).then(|| share(sum, self.of(AnswerSum::Answered)))
     }
 
     pub(super) fn add(&mut self, more: &Self) {
