@@ -28,23 +28,19 @@ pub(super) struct Hint {
 struct SightingRecord(SocketAddr, Option<u64>, Vec<u64>);
 
 /// One endpoint was sent a chain, and has not read it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Withdrawal {
-    pub(super) address: SocketAddr,
-    /// `None`: the current one, whichever that is.
-    pub(super) incarnation: Option<Incarnation>,
-    /// The last block of the chain.
-    pub(super) last: BlockHash,
-    /// How many blocks, up to that one, the endpoint was not known to hold before.
-    pub(super) blocks: u32,
+    pub(super) sighted: Hint,
+    /// How many of its blocks the endpoint was known to hold before.
+    pub(super) held_before: u32,
 }
 
 impl Withdrawal {
     /// A batch of its own: who cannot read it skips the rest of its batch.
-    pub(super) fn batch(self) -> Option<Bytes> {
-        let Self { address, incarnation, last, blocks } = self;
-        let names = vec![0, last.get(), blocks.into()];
-        let record = SightingRecord(address, incarnation.map(|incarnation| incarnation.0), names);
+    pub(super) fn batch(&self) -> Option<Bytes> {
+        let Hint { address, incarnation, chain } = &self.sighted;
+        let names = [0, self.held_before.into()].into_iter().chain(names(chain)).collect();
+        let record = SightingRecord(*address, incarnation.map(|incarnation| incarnation.0), names);
         options().serialize(&record).ok().map(Bytes::from)
     }
 
@@ -52,9 +48,10 @@ impl Withdrawal {
     pub(super) fn read(mut batch: &[u8]) -> Option<Self> {
         let record = options().deserialize_from(&mut batch).ok()?;
         let SightingRecord(address, incarnation, names) = record;
-        let [0, last, blocks] = names[..] else { return None };
-        let (last, blocks) = (BlockHash::new(last)?, u32::try_from(blocks).ok()?);
-        Some(Self { address, incarnation: incarnation.map(Incarnation), last, blocks })
+        let [0, held_before, ref names @ ..] = names[..] else { return None };
+        let sighted =
+            Hint { address, incarnation: incarnation.map(Incarnation), chain: chain(names)? };
+        Some(Self { sighted, held_before: u32::try_from(held_before).ok()? })
     }
 }
 
@@ -72,9 +69,7 @@ impl HintBatch {
         incarnation: Option<Incarnation>,
         chain: &[BlockHash],
     ) -> Option<Bytes> {
-        // A prefix is valid by itself. The rest comes by the log.
-        let chain = chain.get(..BATCH_BYTES_MAX / size_of::<u64>() / 2).unwrap_or(chain);
-        let names = chain.iter().map(|block| block.get()).collect();
+        let names = names(chain).collect();
         let record = SightingRecord(address, incarnation.map(|incarnation| incarnation.0), names);
         let before = self.bytes.len();
         options().serialize_into(&mut self.bytes, &record).ok()?;
@@ -101,10 +96,18 @@ pub(super) fn read(batch: &[u8]) -> impl Iterator<Item = Hint> {
     std::iter::from_fn(move || {
         let SightingRecord(address, incarnation, names) =
             options().deserialize_from(&mut rest).ok()?;
-        let chain: Option<Vec<_>> = names.into_iter().map(BlockHash::new).collect();
-        let chain = chain.filter(|chain| chain.len() <= CHAIN_BLOCKS_MAX)?;
-        Some(Hint { address, incarnation: incarnation.map(Incarnation), chain })
+        Some(Hint { address, incarnation: incarnation.map(Incarnation), chain: chain(&names)? })
     })
+}
+
+/// As many of a chain's names as fit into a batch. A prefix is valid by itself, and the rest comes by the log.
+fn names(chain: &[BlockHash]) -> impl Iterator<Item = u64> {
+    chain.iter().take(BATCH_BYTES_MAX / size_of::<u64>() / 2).map(|block| block.get())
+}
+
+fn chain(names: &[u64]) -> Option<Vec<BlockHash>> {
+    let chain: Option<Vec<_>> = names.iter().copied().map(BlockHash::new).collect();
+    chain.filter(|chain| chain.len() <= CHAIN_BLOCKS_MAX)
 }
 
 fn options() -> impl Options {
@@ -143,17 +146,14 @@ mod tests {
 
     #[test]
     fn a_withdrawal_is_read_as_written_and_is_no_hint() {
-        let withdrawal = Withdrawal {
-            address: ([10, 0, 0, 1], 1).into(),
-            incarnation: Some(Incarnation(7)),
-            last: blocks(9..=9)[0],
-            blocks: 3,
-        };
+        let address = ([10, 0, 0, 1], 1).into();
+        let sighted = Hint { address, incarnation: Some(Incarnation(7)), chain: blocks(1..=9) };
+        let withdrawal = Withdrawal { sighted, held_before: 3 };
         let batch = withdrawal.batch().unwrap();
         assert_eq!(Withdrawal::read(&batch), Some(withdrawal));
         assert_eq!(read(&batch).count(), 0);
         let mut waiting = HintBatch::default();
-        waiting.add(withdrawal.address, None, &blocks(1..=3));
+        waiting.add(address, None, &blocks(1..=3));
         assert_eq!(Withdrawal::read(&waiting.take().unwrap()), None);
     }
 

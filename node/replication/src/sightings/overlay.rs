@@ -214,11 +214,12 @@ impl OverlayState {
             let mut by_chain = SmallVec::new();
             for chain in seen.chains().iter() {
                 let blocks = self.add_chain(&seen.endpoint, chain, stamp).await;
-                by_chain.push(u32::try_from(blocks).unwrap_or(u32::MAX));
+                let held = self.index.fitting(&seen.endpoint, chain).len() as u64;
+                by_chain.push(u32::try_from(held.saturating_sub(blocks)).unwrap_or(u32::MAX));
                 added += blocks;
             }
             // A sighting is added only once.
-            drop(seen.added.set(by_chain));
+            drop(seen.held_before.set(by_chain));
         } else {
             self.roads.metrics.dropped(Dropped::EndpointLeft);
         }
@@ -265,9 +266,9 @@ impl OverlayState {
 
     /// Adds the sightings of another replica to the index, or removes the one that it takes back.
     async fn hinted(&mut self, batch: &[u8]) {
-        if let Some(Withdrawal { address, incarnation, last, blocks }) = Withdrawal::read(batch) {
-            if let Some(endpoint) = self.named(address, incarnation) {
-                self.index.withdraw(&endpoint, last, blocks);
+        if let Some(Withdrawal { sighted, held_before }) = Withdrawal::read(batch) {
+            if let Some(endpoint) = self.named(sighted.address, sighted.incarnation) {
+                self.index.withdraw(&endpoint, &sighted.chain, held_before);
             }
             return;
         }
@@ -286,18 +287,18 @@ impl OverlayState {
     /// Removes what a sighting of this replica added, and tells the others to do the same.
     fn withdrawn(&mut self, Withdrawn(sighting): &Withdrawn) {
         let seen = sighting.details();
-        let Some(added) = seen.added.get() else { return };
+        let Some(held_before) = seen.held_before.get() else { return };
         // The others have to hear of the sighting first.
         self.send_hints();
         let address = seen.endpoint.key.address;
-        for (chain, &blocks) in seen.chains().iter().zip(added) {
-            if let Some(&last) = chain.last()
-                && 0 < blocks
-            {
-                self.index.withdraw(&seen.endpoint, last, blocks);
-                let incarnation = self.incarnation(address);
-                self.send(Withdrawal { address, incarnation, last, blocks }.batch());
-            }
+        for (chain, &held_before) in seen.chains().iter().zip(held_before) {
+            self.index.withdraw(&seen.endpoint, chain, held_before);
+            let sighted = hints::Hint {
+                address,
+                incarnation: self.incarnation(address),
+                chain: chain.to_vec(),
+            };
+            self.send(Withdrawal { sighted, held_before }.batch());
         }
     }
 

@@ -22,8 +22,8 @@ pub struct Sighting(Arc<SightingDetails>);
 pub struct SightingDetails {
     pub endpoint: Arc<PoolEndpoint>,
     pub made_at: Instant,
-    /// How many blocks of each chain the endpoint was not known to hold before, once the overlay has them.
-    pub added: OnceLock<SmallVec<[u32; 2]>>,
+    /// How many blocks of each chain the endpoint was known to hold before, once the overlay has the sighting.
+    pub held_before: OnceLock<SmallVec<[u32; 2]>>,
     charged: Arc<Charged>,
 }
 
@@ -54,14 +54,19 @@ impl Sighting {
         }
         let charged = Charged { chains: chains.clone(), allowance: Arc::clone(allowance) };
         let (endpoint, charged) = (Arc::clone(endpoint), Arc::new(charged));
-        Some(Self(Arc::new(SightingDetails { endpoint, made_at, added: OnceLock::new(), charged })))
+        Some(Self(Arc::new(SightingDetails {
+            endpoint,
+            made_at,
+            held_before: OnceLock::new(),
+            charged,
+        })))
     }
 
     /// The same request, at another endpoint.
     pub(super) fn at(&self, endpoint: &Arc<PoolEndpoint>) -> Self {
         let (endpoint, charged) = (Arc::clone(endpoint), Arc::clone(&self.0.charged));
         let made_at = self.0.made_at;
-        Self(Arc::new(SightingDetails { endpoint, made_at, added: OnceLock::new(), charged }))
+        Self(Arc::new(SightingDetails { endpoint, made_at, held_before: OnceLock::new(), charged }))
     }
 
     pub fn details(&self) -> &Arc<SightingDetails> {

@@ -52,7 +52,13 @@ struct Joined {
     capacity_blocks: u32,
     /// When its capacity was last changed.
     resized_at: Option<Instant>,
+    /// Beginnings of withdrawn chains that other chains pass through, and that go with the last of those if it is withdrawn
+    /// too: their last block, and how many blocks before it stay.
+    unread: BTreeMap<BlockHash, u32>,
 }
+
+/// Such beginnings that are kept for one endpoint. One that is forgotten stays believed until it is old.
+const UNREAD_MAX: usize = 64;
 
 /// Outcomes of commands, for metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -188,8 +194,7 @@ impl OverlayIndex {
         stamp: Stamp,
     ) -> Sighted {
         let Some(joined) = self.joined.get(&endpoint.slot) else { return Sighted::Whole };
-        // The index would cut off the rest each time.
-        let chain = chain.get(..joined.capacity_blocks as usize).unwrap_or(chain);
+        let chain = self.fitting(endpoint, chain);
         let (sighted, outcome) =
             self.overlay.sighted((joined.name, joined.slot), (chain, applied), stamp);
         if let Some(outcome) = outcome {
@@ -198,10 +203,45 @@ impl OverlayIndex {
         sighted
     }
 
-    /// Takes back the last `blocks` blocks of a chain that ends with `last` and that `endpoint` was sent.
-    pub(super) fn withdraw(&mut self, endpoint: &PoolEndpoint, last: BlockHash, blocks: u32) {
-        if let Some(joined) = self.joined.get(&endpoint.slot) {
-            self.overlay.withdraw(&joined.name, last, blocks);
+    /// As much of `chain` as `endpoint` has room for. The index would cut off the rest each time.
+    pub(super) fn fitting<'c>(
+        &self,
+        endpoint: &PoolEndpoint,
+        chain: &'c [BlockHash],
+    ) -> &'c [BlockHash] {
+        let room = self.joined.get(&endpoint.slot).map_or(0, |joined| joined.capacity_blocks);
+        chain.get(..room as usize).unwrap_or(chain)
+    }
+
+    /// Takes back what `endpoint` holds of `chain` beyond the blocks that it `held_before`. Later sightings may have evicted
+    /// the chain's end, or may need its beginning.
+    pub(super) fn withdraw(
+        &mut self,
+        endpoint: &PoolEndpoint,
+        chain: &[BlockHash],
+        held_before: u32,
+    ) {
+        let Some(joined) = self.joined.get_mut(&endpoint.slot) else { return };
+        let reader = self.overlay.reader();
+        let mut depths = vec![0; reader.slots()];
+        reader.depths(chain, &mut depths);
+        let mut held = depths.get(joined.slot.0 as usize).copied().unwrap_or(0);
+        let last_of = |blocks: u32| chain.get((blocks as usize).checked_sub(1)?).copied();
+        let mut stays = held_before;
+        while let Some(last) = last_of(held) {
+            stays = stays.min(joined.unread.remove(&last).unwrap_or(u32::MAX));
+            if held <= stays {
+                return;
+            }
+            let removed = self.overlay.withdraw(&joined.name, last, held - stays);
+            if removed == 0 {
+                if UNREAD_MAX <= joined.unread.len() {
+                    joined.unread.pop_first();
+                }
+                joined.unread.insert(last, stays);
+                return;
+            }
+            held = held.saturating_sub(u32::try_from(removed).unwrap_or(u32::MAX));
         }
     }
 
@@ -216,7 +256,14 @@ impl OverlayIndex {
         };
         self.free.remove(&slot);
         let own_slot = endpoint.slot;
-        let joined = Joined { endpoint, name, slot, capacity_blocks, resized_at: None };
+        let joined = Joined {
+            endpoint,
+            name,
+            slot,
+            capacity_blocks,
+            resized_at: None,
+            unread: BTreeMap::new(),
+        };
         self.addresses.insert(joined.endpoint.key.address, own_slot);
         self.joined.insert(own_slot, joined);
         true

@@ -22,6 +22,40 @@ async fn what_a_withdrawn_sighting_added_is_gone_and_what_was_held_before_stays(
     assert_eq!(fixture.matched(&prompt("abcd")), [2, 4]);
 }
 
+/// Sends `prompts` to an endpoint with room for six blocks, withdraws those at `refused`, and returns the blocks that stay.
+async fn left_after(prompts: &[&str], refused: &[usize]) -> u64 {
+    let a = endpoint("a", 0);
+    let fixture = Fixture::new(&[&a]);
+    let mut state = OverlayState::new(fixture.roads.clone(), clock::now());
+    state.follow();
+    state.index.resize(&state.followed, |_| Some(6), 4.0, clock::now());
+    let mut sightings = Vec::new();
+    for text in prompts {
+        let sighting = fixture.send(&prompt(text), &a).unwrap();
+        state.sighted(&sighting).await;
+        sightings.push(sighting);
+    }
+    for &at in refused {
+        state.withdrawn(&Withdrawn(sightings[at].clone()));
+    }
+    state.index.reader().statistics().memberships
+}
+
+#[tokio::test]
+async fn a_prompt_is_withdrawn_though_its_end_was_evicted_or_never_had_room() {
+    assert_eq!(left_after(&["abcd", "efgh"], &[0, 1]).await, 0);
+    assert_eq!(left_after(&["ab", "abcdefgh"], &[1]).await, 2);
+}
+
+#[tokio::test]
+async fn a_new_beginning_goes_with_the_last_refused_prompt_that_has_it() {
+    let prompts = ["a", "abcx", "abcy", "abcz"];
+    for refused in [[1, 2, 3], [3, 2, 1], [2, 1, 3]] {
+        assert_eq!(left_after(&prompts, &refused).await, 1, "{refused:?}");
+    }
+    assert_eq!(left_after(&prompts, &[1, 2]).await, 4);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_sighting_can_be_withdrawn_before_the_overlay_has_it() {
     let a = endpoint("a", 0);
@@ -48,7 +82,8 @@ async fn other_replicas_take_back_what_they_were_told() {
     hints.add(address, None, &chain);
     state.hinted(&hints.take().unwrap()).await;
     assert_eq!(fixture.matched(&prompt("abcd")), [4]);
-    let withdrawal = Withdrawal { address, incarnation: None, last: chain[3], blocks: 3 };
+    let withdrawal =
+        Withdrawal { sighted: hints::Hint { address, incarnation: None, chain }, held_before: 1 };
     state.hinted(&withdrawal.batch().unwrap()).await;
     assert_eq!(fixture.matched(&prompt("abcd")), [1]);
 }
