@@ -193,7 +193,9 @@ fn failing(member: &Member, own: &TrafficSums, peers: &TrafficSums) -> EndpointV
         && all + bypassed + own.of(AnswerSum::Abandoned) == 0
         && 0 < peers.of(AnswerSum::Failed)
     {
-        return Some((&kinds::ENDPOINTS_FAILING, "is failing requests".to_owned()));
+        let what =
+            "reads the prompts of requests that fail, here or at the endpoints that answer them";
+        return Some((&kinds::ENDPOINTS_FAILING, what.to_owned()));
     }
     // The wrong requests of one client may all go to one endpoint, beside right ones.
     (all < 2 * rejected && stands_out(AnswerSum::Rejected)).then(|| {
