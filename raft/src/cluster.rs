@@ -47,7 +47,7 @@ use crate::{
     machine::{Applier, ApplyListener, PublishedMachine, StateMachine, Threads},
     membership::{self, Application},
     network::NetworkLinks,
-    peers::{Address, Peers, Resolve},
+    peers::{Address, Peers, Resolve, SizeSource},
     store::StoreLocation,
     transport::{
         Transport,
@@ -71,8 +71,7 @@ pub struct Config {
     pub pool: String,
     /// See [`Peers::declared`]. One for a replica without peers.
     pub declared: u16,
-    /// See [`DeclaredSize::adds_own`](crate::peers::DeclaredSize::adds_own).
-    pub adds_own: bool,
+    pub size_source: SizeSource,
     pub advertised: Address,
     pub peers: Option<Peers>,
     /// The location of log, vote and snapshots.

@@ -4,6 +4,7 @@
 //! which may be a DNS name that is resolved again and again, and from what replicas report about themselves.
 
 mod address_book;
+mod aliases;
 
 use std::{fmt, io, net::IpAddr, num::ParseIntError, str::FromStr};
 
@@ -11,6 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 pub use self::address_book::{ADDRESSES_MAX, AddressBook};
+pub(crate) use self::aliases::Aliases;
 use crate::identity::ReplicaName;
 
 /// The value of `--cluster-peers`.
@@ -68,9 +70,18 @@ pub enum BadAddress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeclaredSize {
     pub replicas: u16,
-    /// This replica was counted beside the listed ones, since neither its address nor its name is in the list. It may be
-    /// there under another name, which it learns when it calls itself.
-    pub adds_own: bool,
+    pub source: SizeSource,
+}
+
+/// Where a declared number comes from. One that was counted falls when addresses turn out to lead to the same replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SizeSource {
+    Given,
+    /// The addresses in the list of peers.
+    Listed,
+    /// Those, and this replica, since neither its address nor its name is in the list. It may be there under another name,
+    /// which it learns when it calls itself.
+    ListedAndOwn,
 }
 
 /// Why the declared number of replicas is unknown or invalid.
@@ -105,13 +116,14 @@ impl Peers {
         match (size, self) {
             (Some(0), _) => Err(BadSize::Zero),
             (Some(size), _) if bound < size => Err(BadSize::TooMany(size)),
-            (Some(replicas), _) => Ok(DeclaredSize { replicas, adds_own: false }),
+            (Some(replicas), _) => Ok(DeclaredSize { replicas, source: SizeSource::Given }),
             (None, Self::Named(name)) => Err(BadSize::Missing(name.clone())),
             (None, Self::Listed(listed)) => {
                 let own = listed.iter().any(|peer| peer == advertised || peer.is_of(name));
                 let count = listed.len() + usize::from(!own);
                 let replicas = u16::try_from(count).map_err(|_| BadSize::TooMany(u16::MAX))?;
-                Ok(DeclaredSize { replicas, adds_own: !own })
+                let source = if own { SizeSource::Listed } else { SizeSource::ListedAndOwn };
+                Ok(DeclaredSize { replicas, source })
             }
         }
     }

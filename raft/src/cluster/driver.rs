@@ -52,7 +52,7 @@ use crate::{
     machine::{Applier, PublishedMachine, StateMachine, audit::Audit},
     membership::{Contacts, NotAdmitted},
     network::unexpected,
-    peers::{Address, Peers},
+    peers::{Address, Aliases, Peers, SizeSource},
     transport::{
         Destination, LinkError,
         wire::{Hello, WireAnswer, WireQuestion},
@@ -102,6 +102,7 @@ pub(super) struct ReplicaDriver<S: Storage> {
     departed: BTreeSet<ReplicaName>,
     /// Configured addresses that led to no other replica in the last round.
     silent: Vec<SilentAddress>,
+    aliases: Aliases,
     /// Why this replica failed to join the last time.
     join_failure: Option<String>,
     audit: Audit,
@@ -215,6 +216,7 @@ impl<S: Storage> ReplicaDriver<S> {
             refusals: Vec::new(),
             departed: BTreeSet::new(),
             silent: Vec::new(),
+            aliases: Aliases::default(),
             join_failure: None,
             audit: Audit::default(),
             diverged: false,
@@ -316,9 +318,9 @@ impl<S: Storage> ReplicaDriver<S> {
         let since = self.probed_since;
         self.forget_silent(since);
         self.silent = outcome.silent;
+        self.count_listed(&outcome.responses).await?;
         for (address, hello, held) in outcome.responses {
             if hello.status.disk == disk {
-                self.is_listed_as(&address).await?;
                 self.shared.links.book().heard_self(now, address);
                 continue;
             }
@@ -353,15 +355,33 @@ impl<S: Storage> ReplicaDriver<S> {
         self.peers.values().all(|peer| peer.hello.configured == ours).then_some(ours)
     }
 
-    /// This replica was reached at `address`. If it was not recognised in the list of peers, it is there after all.
-    async fn is_listed_as(&mut self, address: &Address) -> Result<(), DriverError> {
-        if !self.config.adds_own || !self.shared.links.book().is_named(address) {
+    /// Counts each replica once, if their number comes from the list of peers.
+    async fn count_listed(
+        &mut self,
+        responses: &[(Address, Hello, Option<HeldState>)],
+    ) -> Result<(), DriverError> {
+        if self.config.size_source == SizeSource::Given {
             return Ok(());
         }
-        (self.config.adds_own, self.config.declared) = (false, self.config.declared - 1);
-        let replicas = self.config.declared;
-        tracing::info!(%address, replicas, "this replica is in the list of peers as well");
-        self.step(FormingEvent::Counted(replicas)).await?;
+        let listed: BTreeMap<_, _> = responses
+            .iter()
+            .filter(|(address, ..)| self.shared.links.book().is_named(address))
+            .map(|(address, hello, _)| (address, (&hello.status.name, hello.status.disk)))
+            .collect();
+        let mut addresses = self.config.declared + self.aliases.count();
+        let is_listed = listed.values().any(|&(_, disk)| disk == self.disk());
+        if is_listed && self.config.size_source == SizeSource::ListedAndOwn {
+            (self.config.size_source, addresses) = (SizeSource::Listed, addresses - 1);
+        }
+        self.aliases.observe(&listed);
+        let replicas = addresses - self.aliases.count();
+        if std::mem::replace(&mut self.config.declared, replicas) != replicas {
+            tracing::info!(
+                replicas,
+                "the list of peers names a replica in another way, or twice; each counts once"
+            );
+            self.step(FormingEvent::Counted(replicas)).await?;
+        }
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use convoy_raft::{
     identity::ReplicaName,
     machine::{MachineDigest, Threads},
     membership,
-    peers::{Address, Peers},
+    peers::{Address, Peers, SizeSource},
     store::{OpenRemedy, StoreLocation},
 };
 use convoy_simulation::{NewerSnapshot, SimulatedNetwork};
@@ -66,7 +66,7 @@ fn config(
         name: ReplicaName::new(format!("epp-{of}")).unwrap(),
         pool: "pool".into(),
         declared: if peers.is_some() { COUNT } else { 1 },
-        adds_own: false,
+        size_source: SizeSource::Given,
         advertised: address(of),
         peers,
         place: StoreLocation::Directory(directory.join(format!("epp-{of}"))),

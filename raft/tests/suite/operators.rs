@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use convoy_raft::{cluster::Cluster, identity::ReplicaName};
+use convoy_raft::{
+    cluster::Cluster,
+    identity::ReplicaName,
+    peers::{Address, SizeSource},
+};
 
 use crate::{
     clusters::{REFORM_TIMEOUT, SETTLE_TIMEOUT, has, propose, settle, sighted, write},
@@ -137,12 +141,33 @@ fn of_three_never_both_sides_of_a_partition_have_a_leader() {
 #[test]
 fn two_of_three_form_though_the_list_names_them_in_another_way() {
     simulate(1, 3, async |mut simulation| {
-        (simulation.declared, simulation.adds_own) = (4, true);
+        (simulation.declared, simulation.size_source) = (4, SizeSource::ListedAndOwn);
         simulation.start(0);
         simulation.start(1);
         simulation.eventually(SETTLE_TIMEOUT, Simulation::is_settled).await;
         assert!(simulation.running().all(|(_, one)| one.view().declared == 3));
     });
+}
+
+#[test]
+fn replicas_that_are_listed_twice_count_once() {
+    for twice in [1, 3] {
+        simulate(1, 3, async |mut simulation| {
+            for (number, replica) in simulation.replicas.iter().enumerate().take(twice) {
+                let alias: Address = format!("alias-{number}:9010").parse().unwrap();
+                simulation.net.alias(alias.clone(), replica.address.clone());
+                simulation.also_listed.push(alias);
+                simulation.declared += 1;
+            }
+            simulation.size_source = SizeSource::Listed;
+            // The aliases of a replica that does not run cannot be known.
+            for of in 0..twice.max(2) {
+                simulation.start(of);
+            }
+            simulation.eventually(SETTLE_TIMEOUT, Simulation::is_settled).await;
+            assert!(simulation.running().all(|(_, one)| one.view().declared == 3));
+        });
+    }
 }
 
 #[test]

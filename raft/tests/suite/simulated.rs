@@ -18,7 +18,7 @@ use convoy_raft::{
     identity::ReplicaName,
     machine::{Applier, MachineDigest, Threads},
     membership,
-    peers::{Address, Peers, Resolve},
+    peers::{Address, Peers, Resolve, SizeSource},
     store::StoreLocation,
 };
 use convoy_simulation::{
@@ -37,8 +37,9 @@ pub(crate) struct Simulation {
     random: fastrand::Rng,
     /// The number of replicas that those are started with which start from now on.
     pub(crate) declared: u16,
-    /// Whether that number counts each replica beside those that are listed.
-    pub(crate) adds_own: bool,
+    pub(crate) size_source: SizeSource,
+    /// Further addresses in their list of peers.
+    pub(crate) also_listed: Vec<Address>,
     /// Without peers, those that start neither call others nor listen.
     pub(crate) has_peers: bool,
 }
@@ -71,7 +72,8 @@ pub(crate) fn simulate<F: Future<Output = ()>>(
             names: None,
             random: fastrand::Rng::with_seed(seed),
             declared: count,
-            adds_own: false,
+            size_source: SizeSource::Given,
+            also_listed: Vec::new(),
             has_peers: true,
         };
         test(simulation).await;
@@ -104,7 +106,8 @@ impl Simulation {
     }
 
     pub(crate) fn start(&mut self, of: usize) {
-        let listed = self.replicas.iter().map(|replica| replica.address.clone()).collect();
+        let own = self.replicas.iter().map(|replica| &replica.address);
+        let listed = own.chain(&self.also_listed).cloned().collect();
         let (peers, resolve): (_, Arc<dyn Resolve>) = match &self.names {
             Some(names) => {
                 (Peers::Named("epp.default:9010".parse().unwrap()), Arc::new(names.clone()))
@@ -120,7 +123,7 @@ impl Simulation {
             name: replica.name.clone(),
             pool: "pool".into(),
             declared,
-            adds_own: self.adds_own,
+            size_source: self.size_source,
             advertised: replica.address.clone(),
             peers: self.has_peers.then_some(peers),
             place: StoreLocation::Directory(replica.directory.clone()),

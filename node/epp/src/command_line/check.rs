@@ -624,12 +624,12 @@ fn reach(
     };
     let declared = peers.declared(size, name, &advertised);
     let declared = declared.map_err(|fault| invalid("cluster-size", &fault))?;
-    let DeclaredSize { replicas: declared, adds_own } = declared;
+    let DeclaredSize { replicas: declared, source: size_source } = declared;
     Ok(Reach {
         peers,
         resolver,
         declared,
-        adds_own,
+        size_source,
         listen,
         advertised,
         security: security(flags)?,

@@ -26,7 +26,7 @@ use convoy_raft::{
     forming::FormingTimeouts,
     machine::{ApplyNotice, Threads},
     membership::MembershipTimeouts,
-    peers::{Address, Resolve},
+    peers::{Address, Resolve, SizeSource},
     store::{OpenRemedy, StoreLocation},
     transport::Transport,
 };
@@ -340,7 +340,7 @@ impl LogOpening {
             name: name.clone(),
             pool: self.pool.clone(),
             declared: reach.as_ref().map_or(1, |reach| reach.declared),
-            adds_own: reach.as_ref().is_some_and(|reach| reach.adds_own),
+            size_source: reach.as_ref().map_or(SizeSource::Given, |reach| reach.size_source),
             advertised: self.advertised.clone(),
             peers: reach.as_ref().map(|reach| reach.peers.clone()),
             place,

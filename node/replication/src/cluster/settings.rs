@@ -5,7 +5,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 use convoy_credentials::CredentialFiles;
 use convoy_raft::{
     identity::ReplicaName,
-    peers::{Address, Peers},
+    peers::{Address, Peers, SizeSource},
 };
 
 /// The part of this replica in a cluster.
@@ -37,8 +37,7 @@ pub struct Reach {
     pub resolver: PeersResolver,
     /// The configured number of replicas.
     pub declared: u16,
-    /// See [`convoy_raft::peers::DeclaredSize::adds_own`].
-    pub adds_own: bool,
+    pub size_source: SizeSource,
     pub listen: SocketAddr,
     /// The address at which others reach this replica; port 0 stands for the port of `listen`.
     pub advertised: Address,

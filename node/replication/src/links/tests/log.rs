@@ -10,7 +10,7 @@ use convoy_raft::{
     forming,
     machine::{LogPosition, MachineDigest, Threads},
     membership,
-    peers::{Address, Peers},
+    peers::{Address, Peers, SizeSource},
 };
 use convoy_supervision::Supervisor;
 use ractor::{Actor, ActorRef};
@@ -85,7 +85,7 @@ impl ReplicaFiles {
             name,
             pool: "ns/pool".into(),
             declared: 3,
-            adds_own: false,
+            size_source: SizeSource::Given,
             advertised: self.address.clone(),
             peers: Some(peers.clone()),
             place: convoy_raft::store::StoreLocation::Directory(directory.join("data")),
