@@ -22,7 +22,7 @@ pub use health::{EndpointHealth, EventCounts};
 pub use in_flight::{CachedTokens, InFlight, InFlightDifference, TOKENS_MIN, Tally, UnderWay};
 pub use load::{Load, LoraAdapters, ProjectedLoad};
 pub(crate) use reading::HELD_UP_FACTOR;
-pub use reading::{EndpointReading, PlaceWait, ReadingNews, ReadingReport, ReadingTimes};
+pub use reading::{EndpointReading, HeldUp, PlaceWait, ReadingNews, ReadingReport, ReadingTimes};
 pub use records::{PoolChange, PoolRecords, ScrapedLoad, restarts_seen};
 pub use roster::{Roster, RosterChange};
 pub use scrape_duty::{ScrapeAttempt, ScrapeDuty};

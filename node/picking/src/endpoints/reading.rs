@@ -57,7 +57,18 @@ pub struct ReadingNews {
 pub struct PlaceWait {
     /// Requests that it runs at once.
     pub places: u32,
+    /// Zero until some have waited for longer than reading explains.
     pub wait: Duration,
+}
+
+/// Prompts that get their first tokens far more slowly than their engine reads. They wait for something else, such as a
+/// place among the running requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct HeldUp {
+    /// Until all have their first token, at the pace at which those came so far.
+    pub left_s: f64,
+    /// Since there was no such prompt.
+    pub lasted_s: f64,
 }
 
 /// One incarnation of an endpoint, as a reader of prompts.
@@ -76,7 +87,7 @@ pub struct EndpointReading {
     busy: BusyPeriod,
     /// This engine's time over that of the pool's engines, as the bits of an `f32`; 0 if unknown.
     slowness: AtomicU32,
-    /// The parts of its [`PlaceWait`]; no time if there is none.
+    /// The parts of its [`PlaceWait`]; no places if there is none.
     places: AtomicU32,
     place_wait_us: AtomicU64,
     news: NewsCounters,
@@ -253,10 +264,10 @@ impl EndpointReading {
         self.place_wait_us.store(wait_us, Relaxed);
     }
 
-    /// The seconds that one more request waits for a place while the engine has so many `requests`.
-    pub fn seconds_for_place(&self, requests: u32) -> f64 {
-        let is_full = self.places.load(Relaxed) <= requests;
-        if is_full { seconds(self.place_wait_us.load(Relaxed)) } else { 0.0 }
+    /// The seconds that one more request waits for a place; `None` unless so many `requests` are known to take all.
+    pub fn seconds_for_place(&self, requests: u32) -> Option<f64> {
+        let is_full = (1..=requests).contains(&self.places.load(Relaxed));
+        is_full.then(|| seconds(self.place_wait_us.load(Relaxed)))
     }
 
     /// The seconds until the engine has read what it was sent.
@@ -279,16 +290,16 @@ impl EndpointReading {
         (all_s - elapsed_s).min(unread_s + beside_s).max(LEFT_MIN * unread_s)
     }
 
-    /// The seconds until all prompts have their first token, at the pace at which they came so far; `None` unless that is
-    /// far slower than the engine reads. Then they wait for something else, such as a place among the running requests.
+    /// `None` while reading explains how long the prompts take.
     #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 prompts")]
-    pub fn seconds_held_up(&self, speeds: &PoolSpeeds, now: Instant) -> Option<f64> {
+    pub fn held_up(&self, speeds: &PoolSpeeds, now: Instant) -> Option<HeldUp> {
         let began = self.busy.began.load(Relaxed).checked_sub(1)?;
         let (all, unread) = (self.sent_in_period(), self.unread());
         let elapsed_s = seconds(self.at(now).saturating_sub(began));
         let is_held_up = HELD_UP_FACTOR * self.slowness() * speeds.reading_seconds(all) < elapsed_s;
         let read = all.prompts.saturating_sub(unread.prompts).max(1);
-        is_held_up.then(|| elapsed_s * unread.prompts as f64 / read as f64)
+        let left_s = elapsed_s * unread.prompts as f64 / read as f64;
+        is_held_up.then_some(HeldUp { left_s, lasted_s: elapsed_s })
     }
 
     /// What this replica tells the others.

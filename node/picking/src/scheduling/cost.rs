@@ -18,6 +18,10 @@ use crate::endpoints::{PoolEndpoint, PoolSpeeds, ProjectedLoad, PromptWork};
 /// What a full cache costs.
 const FULL_S: f64 = 1.5;
 
+/// A queue for places is expected to last as long again as it has, and one more request in it delays all who join
+/// meanwhile. That counts up to this: reading a prompt anew for longer is worth more than a short wait.
+const LASTING_QUEUE_S: f64 = 1.0;
+
 /// What a request costs each other one in a crowd. It is assumed: a hundredth of an answer of five seconds.
 const CROWDED_S: f64 = 0.05;
 
@@ -77,14 +81,18 @@ impl RequestCost {
         now: Instant,
     ) -> Self {
         let reading = endpoint.in_flight.reading();
-        let has_queue = load.is_some_and(|load| 0 < load.waiting_requests().unwrap_or(0));
-        let held_up_s = has_queue.then(|| reading.seconds_held_up(speeds, now)).flatten();
-        let ahead_s = reading.seconds_left(speeds, now).max(held_up_s.unwrap_or(0.0));
         let requests = load.and_then(|load| load.requests());
-        let place_s = requests.map_or(0.0, |requests| reading.seconds_for_place(requests));
+        let place_s = requests.and_then(|requests| reading.seconds_for_place(requests));
+        let has_queue = load.is_some_and(|load| 0 < load.waiting_requests().unwrap_or(0));
+        let is_full = has_queue || place_s.is_some();
+        let held_up = is_full.then(|| reading.held_up(speeds, now)).flatten().unwrap_or_default();
+        let ahead_s = reading.seconds_left(speeds, now).max(held_up.left_s);
+        // Places become free while the prompts ahead are read.
+        let place_s = (place_s.unwrap_or(0.0) - ahead_s).max(0.0);
         let work_s = speeds.reading_seconds(work);
         let reads_s = reading.slowness() * work_s;
         let crowd_s = speeds.slowdown * CROWDED_S * among.crowd(load);
+        let queue_s = held_up.lasted_s.min(LASTING_QUEUE_S);
         // Whoever comes next waits for this one's place, and for its prompt.
         let blocks_s = place_s + reads_s;
         Self {
@@ -92,7 +100,7 @@ impl RequestCost {
             reads_s,
             // The pool loses the same work, whichever engine does it.
             busy_s: (speeds.slowdown - 1.0) * work_s,
-            delay_s: speeds.arrivals * blocks_s * (ahead_s + blocks_s / 2.0) + crowd_s,
+            delay_s: speeds.arrivals * blocks_s * (ahead_s + blocks_s / 2.0) + queue_s + crowd_s,
             full_s: FULL_S * used_share(reading.held_tokens(), load),
         }
     }

@@ -16,7 +16,7 @@ const LAST_WEIGHT: f64 = 0.25;
 /// What is known of one engine's places.
 #[derive(Debug, Default)]
 pub(super) struct EnginePlaces {
-    /// The requests that ran when it last showed a queue, and when that was.
+    /// The most requests that ran beside a queue, and when it last showed one.
     full: Option<(u32, Instant)>,
     wait_s: Option<f64>,
 }
@@ -26,7 +26,9 @@ impl EnginePlaces {
     pub(super) fn observe_page(&mut self, sample: &Sample, now: Instant) {
         let Some(running @ 1..) = sample.load.running_requests else { return self.expire(now) };
         if 0 < sample.load.waiting_requests.unwrap_or(0) {
-            self.full = Some((running, sample.sampled_at));
+            // A page can show a request as waiting that is about to take a free place.
+            let places = self.full.map_or(running, |(places, _)| places.max(running));
+            self.full = Some((places, sample.sampled_at));
         } else if self.full.is_some_and(|(places, _)| places < running) {
             *self = Self::default();
         }
@@ -43,7 +45,7 @@ impl EnginePlaces {
     }
 
     pub(super) fn wait(&self) -> Option<PlaceWait> {
-        let ((places, _), wait_s) = self.full.zip(self.wait_s)?;
+        let ((places, _), wait_s) = (self.full?, self.wait_s.unwrap_or(0.0));
         Some(PlaceWait { places, wait: Duration::try_from_secs_f64(wait_s).ok()? })
     }
 
@@ -82,12 +84,19 @@ mod tests {
     }
 
     #[test]
-    fn one_of_them_alone_shows_nothing() {
-        for (waiting, took_s) in [(1, 0.2), (0, 0.625)] {
+    fn a_queue_beside_fewer_running_requests_takes_no_places_away() {
+        let mut places = full(clock::now());
+        show(&mut places, 2, 1, clock::now());
+        assert_eq!(places.wait().map(|known| known.places), Some(4));
+    }
+
+    #[test]
+    fn one_of_them_alone_shows_no_wait() {
+        for (waiting, took_s, wait) in [(1, 0.2, Some(Duration::ZERO)), (0, 0.625, None)] {
             let mut places = EnginePlaces::default();
             show(&mut places, 4, waiting, clock::now());
             places.observe_time(1.0, took_s, 0.125);
-            assert_eq!(places.wait(), None);
+            assert_eq!(places.wait().map(|known| known.wait), wait);
         }
     }
 

@@ -209,6 +209,24 @@ fn a_hot_prefix_spreads_before_a_request_waits_where_others_have_waited_for_a_pl
 }
 
 #[test]
+fn a_hot_prefix_spreads_when_a_short_queue_for_places_never_ends() {
+    for (turns, expected) in [(1, 0), (10, 1)] {
+        let mut pool = ReadingPool::of(&[1, 1]);
+        pool.world = World::of(&[answering(4, 1).with_match(150), answering(0, 0)]);
+        let (holder, work) =
+            (pool.world.view.members[0].endpoint.in_flight.clone(), PromptWork::of(64, 9600));
+        holder.reading().started(work, pool.world.now);
+        // Whenever one gets a place, the next one waits already.
+        for _ in 0..turns {
+            pool.pass(Duration::from_millis(100));
+            holder.reading().started(work, pool.world.now);
+            holder.reading().read(work, pool.world.now);
+        }
+        assert_eq!(pool.send(150), expected, "after {turns} turns");
+    }
+}
+
+#[test]
 fn a_slow_engine_does_not_idle_beside_a_busy_pool() {
     let mut pool = ReadingPool::of(&[1, 2]);
     let [fast, slow] = [0, 1].map(|at| pool.world.view.members[at].endpoint.in_flight.reading());
