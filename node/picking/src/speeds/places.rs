@@ -65,7 +65,7 @@ mod tests {
 
     fn show(places: &mut EnginePlaces, running: u32, waiting: u32, now: Instant) {
         let (running_requests, waiting_requests) = (Some(running), Some(waiting));
-        let load = Load { running_requests, waiting_requests, ..Load::default() };
+        let load = Load { waiting_requests, running_requests, ..Load::default() };
         places.observe_page(&Sample::new(load, now), now);
     }
 

@@ -197,8 +197,8 @@ fn a_hot_prefix_spreads_before_a_request_waits_where_others_have_waited_for_a_pl
         for (member, running) in pool.world.view.members.iter_mut().zip([running, 0]) {
             let (running_requests, waiting_requests) = (Some(running), Some(0));
             let load = Load {
-                running_requests,
                 waiting_requests,
+                running_requests,
                 kv_used_ratio: Some(0.0),
                 ..Load::default()
             };

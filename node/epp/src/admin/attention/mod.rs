@@ -29,6 +29,7 @@ pub(super) struct Problem {
 
 /// What is needed to find problems, besides the status.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "any of them can be true beside any other")]
 pub(super) struct Facts {
     /// The status is that of several pools, each of which has the problems of its own endpoints.
     pub(super) is_of_all_pools: bool,
