@@ -1,5 +1,6 @@
 //! The command line of `convoy-chaos`, with one module per subcommand.
 
+mod agents;
 mod cluster;
 mod faults;
 mod live;
@@ -44,6 +45,9 @@ enum Command {
     /// Routing benchmark: replay a request trace in simulated time and compare configurations
     #[command(visible_alias = "routing-benchmark")]
     Traffic(traffic::Args),
+    /// Routing benchmark with coding agents that wait for their responses, in simulated time
+    #[command(visible_alias = "agents-benchmark")]
+    Agents(agents::Args),
     /// Routing benchmark in real time: replay a trace through Envoy to running pickers and servers
     Live(live::Args),
     /// Cause incidents under load, and check that `eppctl status` names each cause and nothing else
@@ -66,6 +70,7 @@ pub fn run() -> ExitCode {
         Command::Faults(args) => faults::run(&args),
         Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Traffic(args) => traffic::run(&args),
+        Command::Agents(args) => agents::run(&args),
         Command::Live(args) => block_on(live::run(args)),
         Command::Troubles(args) => Ok(troubles::run(args)),
         Command::Report { file } => write_report(file.as_deref()),
@@ -140,6 +145,8 @@ mod tests {
             ("cluster -n a --only delete,explode", "delete, kill, evict"),
             ("replay 1 --inject X9", "A2, A3"),
             ("faults --replicas 9", "1..=8"),
+            ("agents t --chat-rate 2", "--chats"),
+            ("agents t --pause-max 10", "such as 5s"),
         ] {
             let error = parse(line).unwrap_err();
             assert!(error.exit_code() == 2 && error.to_string().contains(expected), "{error}");

@@ -1,5 +1,5 @@
 //! `traffic`: the routing benchmark in simulated time. It prints a table with one row per
-//! configuration. The fields of `crate::routing_benchmark::Report` explain the columns.
+//! configuration. The fields of `Report` explain the columns.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use std::{
 use convoy_eppctl::bench::RecordedTraffic;
 
 use super::{Outcome, describe, print};
-use crate::routing_benchmark::{Report, Settings, replay};
+use crate::routing_benchmark::traffic::{Report, Settings, replay};
 
 const HEADER: &str = "configuration             requests rejected    late  served  cached         \
                       TTFT p50     p90     p99  prefill  busiest\n";
@@ -37,8 +37,7 @@ pub(super) struct TraceArgs {
 
 impl TraceArgs {
     pub(super) fn read(&self, seed: u64) -> Result<RecordedTraffic, String> {
-        let traffic = RecordedTraffic::read(&read_text(&self.trace)?, seed)
-            .map_err(|error| format!("{}: {}", self.trace.display(), describe(error)))?;
+        let traffic = read_traffic(&self.trace, seed)?;
         Ok(traffic.first(self.requests.map_or(usize::MAX, NonZeroUsize::get)))
     }
 }
@@ -46,16 +45,28 @@ impl TraceArgs {
 pub(super) fn run(args: &Args) -> Outcome {
     let traffic = args.trace.read(args.settings.seed)?;
     print(HEADER);
-    let mut configurations = vec![("built-in".into(), None)];
-    for path in &args.config_file {
-        let name = path.file_stem().unwrap_or_default().to_string_lossy();
-        configurations.push((name, Some(read_text(path)?)));
-    }
-    for (name, configuration) in configurations {
+    for (name, configuration) in read_configurations(&args.config_file)? {
         let report = replay(&traffic, configuration.as_deref(), &args.settings);
         print(&row(&name, &report.map_err(|error| format!("{name}: {error}"))?));
     }
     Ok(true)
+}
+
+/// The names and texts of the configurations to compare. The first is the built-in one.
+pub(super) fn read_configurations(
+    files: &[PathBuf],
+) -> Result<Vec<(String, Option<String>)>, String> {
+    let mut configurations = vec![("built-in".to_owned(), None)];
+    for path in files {
+        let name = path.file_stem().unwrap_or_default().to_string_lossy();
+        configurations.push((name.into_owned(), Some(read_text(path)?)));
+    }
+    Ok(configurations)
+}
+
+pub(super) fn read_traffic(path: &Path, seed: u64) -> Result<RecordedTraffic, String> {
+    RecordedTraffic::read(&read_text(path)?, seed)
+        .map_err(|error| format!("{}: {}", path.display(), describe(error)))
 }
 
 /// Reads a file or a pipe as text.

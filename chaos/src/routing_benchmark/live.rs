@@ -12,7 +12,7 @@ use convoy_harness::{
     load::open_loop,
 };
 
-use super::{Report, parse_speed};
+use super::{parse_rate, traffic::Report};
 
 /// The system under test. The doc comments are the help texts of the flags.
 #[derive(Clone, Debug, clap::Args)]
@@ -24,7 +24,7 @@ pub struct Settings {
     #[arg(long = "server", value_name = "IP:PORT", required = true)]
     servers: Vec<SocketAddr>,
     /// Replay the trace this many times faster than it was recorded
-    #[arg(long, default_value_t = 1.0, value_parser = parse_speed)]
+    #[arg(long, default_value_t = 1.0, value_parser = parse_rate)]
     speed: f64,
     /// The model that the requests name
     #[arg(long, default_value = "sim/llama")]

@@ -1,7 +1,11 @@
-//! The benchmark's model servers: simulated engines that step in simulated time. A step is one
-//! forward pass over an engine's batch.
+//! The benchmarks' model servers: simulated engines that step in simulated time.
+//!
+//! A step is one forward pass over an engine's batch. It ends on a whole millisecond, as tokio's
+//! timers do. Most steps only decode, and no client or replica sees them end. They get no timer:
+//! an engine catches up on them before anything reads or changes it.
 
 use std::{
+    collections::BTreeMap,
     fmt, io,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -9,180 +13,322 @@ use std::{
 };
 
 use convoy_engine::{
-    counters::Finish,
-    engine::{SequenceId, SequenceRequest, SimulatedEngine},
-    settings::EngineSettings,
+    engine::{SequenceId, SequenceProgress, SequenceRequest, SimulatedEngine},
+    settings::{EngineSettings, EngineTiming},
     stub::Gauges,
-    tokens::{TokenChain, Tokens},
 };
-use convoy_picking::endpoints::DiscoveredEndpoint;
 use convoy_scrape::{Dial, DialledSocket};
-use convoy_serving::extproc::ThreadContext;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::{Report, client::StreamedRequest};
-use crate::simulation::{engines::connect_in_memory, pool};
+use super::gateway::RequestId;
+use crate::simulation::{
+    engines::connect_in_memory,
+    pool::{self, SimulatedDiscovery},
+};
+
+const TICK: Duration = Duration::from_millis(1);
+
+/// A GPU that prefills 40,000 tokens per second, and decodes up to 100 tokens per second for each
+/// request, at any context length.
+pub(super) fn linear_timing() -> EngineTiming {
+    EngineTiming {
+        prefill_per_token: Duration::from_micros(25),
+        inter_token_latency: Duration::from_millis(10),
+        decode_per_sequence: Duration::from_micros(100),
+        ..EngineTiming::default()
+    }
+}
+
+/// Approximates an 8B model on an 80 GB GPU, where a prompt of 100,000 tokens takes nine seconds.
+pub(super) fn dense_8b_timing() -> EngineTiming {
+    EngineTiming {
+        attention_per_1k_token_pairs: Duration::from_nanos(1300),
+        decode_per_kilotoken: Duration::from_micros(40),
+        ..linear_timing()
+    }
+}
+
+/// Approximates a 30B mixture-of-experts model on two H100. The times are derived from the model's
+/// sizes, not measured.
+pub(super) fn moe_30b_timing() -> EngineTiming {
+    EngineTiming {
+        prefill_overhead: Duration::ZERO,
+        prefill_per_token: Duration::from_micros(15),
+        attention_per_1k_token_pairs: Duration::from_nanos(800),
+        // A step takes 8 ms, and this includes the first sequence.
+        inter_token_latency: Duration::from_micros(8100),
+        decode_per_sequence: Duration::from_micros(100),
+        decode_per_kilotoken: Duration::from_micros(19),
+        ..EngineTiming::default()
+    }
+}
+
+/// The settings of an engine whose KV cache holds `cache_blocks` blocks.
+pub(super) fn engine_settings(
+    block_tokens: usize,
+    cache_blocks: u32,
+    timing: EngineTiming,
+) -> EngineSettings {
+    EngineSettings {
+        block_tokens,
+        blocks: cache_blocks.saturating_add(1),
+        sequence_tokens_max: block_tokens * cache_blocks as usize,
+        max_loras: 0,
+        timing,
+        ..EngineSettings::default()
+    }
+}
 
 /// All model servers. Clones share their state.
 #[derive(Clone)]
 pub(super) struct ModelServers {
-    servers: Arc<Mutex<Vec<ModelServer>>>,
-    began_at: Instant,
+    state: Arc<Mutex<State>>,
+    /// Lists the servers that are in the pool.
+    pub(super) discovery: SimulatedDiscovery,
+    /// The zero of the engines' clock.
+    origin: Instant,
+}
+
+/// A request at an engine.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Submission {
+    server: usize,
+    sequence: SequenceId,
+}
+
+/// What all servers have done since the start.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Totals {
+    /// The time that servers have been in the pool.
+    pub(super) server_time: Duration,
+    pub(super) prefill_time: Duration,
+    pub(super) preemptions: u64,
+    /// Indexed by agent. Agents beyond its end have got no token.
+    pub(super) output_tokens: Vec<u64>,
+}
+
+impl Totals {
+    pub(super) fn all_output_tokens(&self) -> u64 {
+        self.output_tokens.iter().sum()
+    }
+}
+
+struct State {
+    settings: EngineSettings,
+    claimed_blocks: u32,
+    /// Includes those that have left the pool, which still finish their requests.
+    servers: Vec<ModelServer>,
+    output: Output,
+}
+
+#[derive(Default)]
+struct Output {
+    /// First and last tokens that the gateway has not taken yet.
+    progress: Vec<(RequestId, SequenceProgress)>,
+    tokens_by_agent: Vec<u64>,
+    /// A reusable buffer for the tokens of one step.
+    step: Vec<(SequenceId, SequenceProgress)>,
 }
 
 struct ModelServer {
-    name: String,
     address: SocketAddr,
     engine: SimulatedEngine,
-    settings: EngineSettings,
-    claimed_blocks: u32,
-    /// The end of the current step.
-    step_ends_at: Option<Instant>,
-    requests: Vec<(SequenceId, StreamedRequest)>,
-    submitted: u32,
-    uncached_tokens: u64,
+    step: Option<Step>,
+    /// Each sequence's request and agent.
+    requests: BTreeMap<SequenceId, (RequestId, Option<usize>)>,
+    joined_at: Duration,
+    left_at: Option<Duration>,
+}
+
+#[derive(Clone, Copy)]
+struct Step {
+    ends_at: Duration,
+    duration: Duration,
 }
 
 impl ModelServers {
-    pub(super) fn new(count: u8, settings: &EngineSettings, claimed_blocks: u32) -> Self {
-        let server = |number: u8| ModelServer {
-            name: format!("server-{number}"),
-            address: ([10, 1, 0, number], 8000).into(),
-            engine: SimulatedEngine::new(settings.clone()),
-            settings: settings.clone(),
-            claimed_blocks,
-            step_ends_at: None,
-            requests: Vec::new(),
-            submitted: 0,
-            uncached_tokens: 0,
+    /// `claimed_blocks` is the cache size that the servers' metrics report.
+    pub(super) fn new(count: usize, settings: EngineSettings, claimed_blocks: u32) -> Self {
+        let state =
+            State { settings, claimed_blocks, servers: Vec::new(), output: Output::default() };
+        let servers = Self {
+            state: Arc::new(Mutex::new(state)),
+            discovery: SimulatedDiscovery::new(Vec::new()),
+            origin: Instant::now(),
         };
-        let servers = (0..count).map(server).collect();
-        Self { servers: Arc::new(Mutex::new(servers)), began_at: Instant::now() }
+        servers.resize(count);
+        servers
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<ModelServer>> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The engines' clock: the time since the start.
     fn now(&self) -> Duration {
-        self.began_at.elapsed()
+        self.origin.elapsed()
     }
 
-    pub(super) fn listed(&self) -> Vec<DiscoveredEndpoint> {
-        let listed = |server: &ModelServer| pool::listed(server.name.clone(), server.address);
-        self.lock().iter().map(listed).collect()
+    /// Adds servers with empty caches to the pool, or removes the newest ones.
+    pub(super) fn resize(&self, count: usize) {
+        let (now, state) = (self.now(), &mut *self.lock());
+        let in_pool = state.servers.iter_mut().filter(|server| server.left_at.is_none());
+        in_pool.skip(count).for_each(|server| server.left_at = Some(now));
+        for _ in state.in_pool().count()..count {
+            let [.., high, low] = state.servers.len().to_be_bytes();
+            state.servers.push(ModelServer {
+                address: ([10, 1, high, low], 8000).into(),
+                engine: SimulatedEngine::new(state.settings.clone()),
+                step: None,
+                requests: BTreeMap::new(),
+                joined_at: now,
+                left_at: None,
+            });
+        }
+        let listed = state
+            .in_pool()
+            .map(|(number, server)| pool::listed(format!("server-{number}"), server.address));
+        self.discovery.set(listed.collect());
     }
 
-    pub(super) fn submit(&self, endpoint: SocketAddr, request: StreamedRequest) {
-        let now = self.now();
-        let mut servers = self.lock();
-        let Some(server) = servers.iter_mut().find(|server| server.address == endpoint) else {
-            return;
-        };
-        let tokens = Tokens::of_text(&request.prompt);
-        let sequence = SequenceRequest {
-            chain: TokenChain::new(&tokens, server.settings.block_tokens, 0),
-            prompt_tokens: tokens.len(),
-            output_tokens: request.output_tokens,
-            finish: Finish::Stop,
-            adapter: None,
-            choices_requested: 1,
-            max_tokens_requested: None,
-        };
-        let id = server.engine.submit(sequence, now);
-        server.requests.push((id, request));
-        server.submitted += 1;
-        if server.step_ends_at.is_none() {
+    /// The addresses of the servers in the pool.
+    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+        self.lock().in_pool().map(|(_, server)| server.address).collect()
+    }
+
+    /// Queues a request at `endpoint`, or returns `None` if there is no such server.
+    pub(super) fn submit(
+        &self,
+        endpoint: SocketAddr,
+        id: RequestId,
+        sequence: SequenceRequest,
+        agent: Option<usize>,
+    ) -> Option<Submission> {
+        let (now, mut state) = (self.now(), self.lock());
+        let number = state.servers.iter().position(|server| server.address == endpoint)?;
+        let server = &mut state.servers[number];
+        let sequence = server.engine.submit(sequence, now);
+        server.requests.insert(sequence, (id, agent));
+        if server.step.is_none() {
             server.begin_step(now);
         }
+        Some(Submission { server: number, sequence })
+    }
+
+    pub(super) fn cancel(&self, submission: Submission) {
+        let server = &mut self.lock().servers[submission.server];
+        server.engine.cancel(submission.sequence, self.now());
+        server.requests.remove(&submission.sequence);
     }
 
     pub(super) fn next_step_end(&self) -> Option<Instant> {
-        self.lock().iter().filter_map(|server| server.step_ends_at).min()
+        let state = self.lock();
+        let ends = state.servers.iter().filter_map(|server| Some(server.step?.ends_at));
+        Some(self.origin + ends.min()?)
     }
 
-    /// Ends the engine steps that are due, and passes each request's progress through its replica.
-    pub(super) fn end_steps(&self, contexts: &mut [ThreadContext], report: &mut Report) {
-        let (now, engine_now) = (Instant::now(), self.now());
-        for server in &mut *self.lock() {
-            if server.step_ends_at.is_none_or(|ends_at| ends_at > now) {
-                continue;
-            }
-            let mut advanced = Vec::new();
-            server.engine.end_step(engine_now, &mut advanced);
-            for (id, progress) in advanced {
-                let position = server.requests.iter().position(|(known, _)| *known == id);
-                let Some(position) = position else { continue };
-                let (_, request) = &mut server.requests[position];
-                if progress.output_tokens == 1 {
-                    let uncached = request.prompt_tokens().saturating_sub(progress.cached_tokens);
-                    server.uncached_tokens += uncached as u64;
-                }
-                let context = &mut contexts[request.replica];
-                request.on_progress(context, progress, report);
-                if progress.finish.is_some() {
-                    server.requests.swap_remove(position).1.stream.close(context);
-                }
-            }
-            server.begin_step(engine_now);
+    /// No response starts or ends before this time, unless a request is submitted or cancelled.
+    pub(super) fn next_wakeup(&self) -> Option<Instant> {
+        Some(self.origin + self.lock().servers.iter().filter_map(ModelServer::next_wakeup).min()?)
+    }
+
+    /// Runs the steps that ended before the current millisecond. Call it before
+    /// [`Self::submit`] and [`Self::cancel`].
+    pub(super) fn catch_up(&self) {
+        self.lock().advance(self.now().saturating_sub(TICK));
+    }
+
+    /// Runs the steps that are due, and returns the responses' first and last tokens.
+    pub(super) fn advance(&self) -> Vec<(RequestId, SequenceProgress)> {
+        let mut state = self.lock();
+        state.advance(self.now());
+        std::mem::take(&mut state.output.progress)
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        let (now, state) = (self.now(), self.lock());
+        let output_tokens = state.output.tokens_by_agent.clone();
+        let mut totals = Totals { output_tokens, ..Totals::default() };
+        for server in &state.servers {
+            totals.server_time += server.left_at.unwrap_or(now).saturating_sub(server.joined_at);
+            totals.prefill_time += server.engine.counters().prefill_time;
+            totals.preemptions += server.engine.counters().preemptions;
         }
+        totals
     }
 
-    /// Cancels and returns the requests that match `is_late`.
-    pub(super) fn cancel(
-        &self,
-        is_late: impl Fn(&StreamedRequest) -> bool,
-    ) -> Vec<StreamedRequest> {
-        let (now, mut cancelled) = (self.now(), Vec::new());
-        for server in &mut *self.lock() {
-            let ModelServer { engine, requests, .. } = server;
-            for (id, request) in requests.extract_if(.., |(_, request)| is_late(request)) {
-                engine.cancel(id, now);
-                cancelled.push(request);
-            }
+    /// The number of requests that each server has got.
+    pub(super) fn submitted(&self) -> Vec<u64> {
+        self.lock().servers.iter().map(|server| server.engine.counters().submitted).collect()
+    }
+
+    fn gauges(&self, address: SocketAddr) -> Option<Gauges> {
+        let State { settings, claimed_blocks, servers, output } = &mut *self.lock();
+        let server = servers.iter_mut().find(|server| server.address == address)?;
+        server.advance(self.now(), output);
+        let used = u32::try_from(server.engine.cache().used()).unwrap_or(u32::MAX);
+        Some(Gauges {
+            running: server.engine.running(),
+            waiting: server.engine.waiting(),
+            kv_usage: f64::from(used) / f64::from(settings.usable_blocks()),
+            cache: Some((settings.block_tokens, *claimed_blocks)),
+            started_s: Some(1.0),
+        })
+    }
+}
+
+impl State {
+    fn in_pool(&self) -> impl Iterator<Item = (usize, &ModelServer)> {
+        self.servers.iter().enumerate().filter(|(_, server)| server.left_at.is_none())
+    }
+
+    fn advance(&mut self, until: Duration) {
+        for server in &mut self.servers {
+            server.advance(until, &mut self.output);
         }
-        cancelled
-    }
-
-    /// The total time that all servers spent on the prefill of uncached tokens, without the
-    /// attention cost.
-    pub(super) fn prefill_time(&self) -> Duration {
-        let prefill = |server: &ModelServer| {
-            let tokens = u32::try_from(server.uncached_tokens).unwrap_or(u32::MAX);
-            server.settings.timing.prefill_per_token * tokens
-        };
-        self.lock().iter().map(prefill).sum()
-    }
-
-    /// The requests of the busiest server, as a multiple of the mean.
-    pub(super) fn busiest(&self) -> f64 {
-        let servers = self.lock();
-        let all: u32 = servers.iter().map(|server| server.submitted).sum();
-        let most = servers.iter().map(|server| server.submitted).max().unwrap_or(0);
-        let count = u32::try_from(servers.len()).unwrap_or(1);
-        f64::from(most) * f64::from(count) / f64::from(all.max(1))
     }
 }
 
 impl ModelServer {
     fn begin_step(&mut self, now: Duration) {
         let duration = self.engine.begin_step(now);
-        self.step_ends_at = duration.map(|duration| Instant::now() + duration);
+        self.step = duration.map(|duration| Step { ends_at: now + duration, duration });
     }
 
-    fn gauges(&self) -> Gauges {
-        let cache = self.engine.cache();
-        let used = u32::try_from(cache.used()).unwrap_or(u32::MAX);
-        Gauges {
-            running: self.engine.running(),
-            waiting: self.engine.waiting(),
-            kv_usage: f64::from(used) / f64::from(self.settings.usable_blocks()),
-            cache: Some((self.settings.block_tokens, self.claimed_blocks)),
-            started_s: Some(1.0),
+    fn advance(&mut self, until: Duration, output: &mut Output) {
+        while let Some(step) = self.step
+            && step.ends_at <= until
+        {
+            let now = round_up(step.ends_at);
+            self.engine.end_step(now, &mut output.step);
+            for (sequence, progress) in output.step.drain(..) {
+                let Some(&(id, agent)) = self.requests.get(&sequence) else { continue };
+                if let Some(agent) = agent {
+                    let tokens = &mut output.tokens_by_agent;
+                    tokens.resize(tokens.len().max(agent + 1), 0);
+                    tokens[agent] += 1;
+                }
+                if progress.output_tokens == 1 || progress.finish.is_some() {
+                    output.progress.push((id, progress));
+                }
+                if progress.finish.is_some() {
+                    self.requests.remove(&sequence);
+                }
+            }
+            self.begin_step(now);
         }
     }
+
+    fn next_wakeup(&self) -> Option<Duration> {
+        let Step { ends_at, duration } = self.step?;
+        let steps = u32::try_from(self.engine.uneventful_steps()).unwrap_or(u32::MAX);
+        Some(ends_at + round_up(duration) * steps)
+    }
+}
+
+/// Rounds up to a whole [`TICK`].
+fn round_up(time: Duration) -> Duration {
+    Duration::new(time.as_secs(), time.subsec_nanos().next_multiple_of(TICK.subsec_nanos()))
 }
 
 impl Dial for ModelServers {
@@ -193,18 +339,14 @@ impl Dial for ModelServers {
     ) -> BoxFuture<'static, io::Result<Box<dyn DialledSocket>>> {
         let servers = self.clone();
         Box::pin(async move {
-            let address = format!("{host}:{port}");
-            Ok(connect_in_memory(move || {
-                let servers = servers.lock();
-                let server = servers.iter().find(|server| server.address.to_string() == address);
-                server.map(ModelServer::gauges)
-            }))
+            let address = SocketAddr::new(host.parse().map_err(io::Error::other)?, port);
+            Ok(connect_in_memory(move || servers.gauges(address)))
         })
     }
 }
 
 impl fmt::Debug for ModelServers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ModelServers").field(&self.lock().len()).finish()
+        f.debug_tuple("ModelServers").field(&self.lock().servers.len()).finish()
     }
 }

@@ -22,11 +22,23 @@ pub(crate) struct SimulatedStream {
     exchange: Exchange,
     /// Receives the queue's verdict while flow control holds the request.
     verdict: Option<mpsc::UnboundedReceiver<(StreamId, QueueVerdict)>>,
+    /// How many of the replies to one message are decoded.
+    replies_max: usize,
 }
 
 impl SimulatedStream {
     pub(crate) fn open(context: &ThreadContext) -> Self {
-        Self { exchange: Exchange::open(context, clock::now()), verdict: None }
+        Self {
+            exchange: Exchange::open(context, clock::now()),
+            verdict: None,
+            replies_max: usize::MAX,
+        }
+    }
+
+    /// Decodes only the first reply to each message. The others return the request's body, which
+    /// is expensive to copy.
+    pub(crate) fn without_echoes(self) -> Self {
+        Self { replies_max: 1, ..self }
     }
 
     /// Sends `messages` and returns the replies. There are none if the request was queued.
@@ -40,7 +52,7 @@ impl SimulatedStream {
             let result =
                 self.exchange.on_message(message.encode_to_vec().into(), context, clock::now());
             flow = result.map_err(|error| error.to_string())?;
-            replies.extend(take_replies(context)?);
+            replies.extend(self.take_replies(context)?);
         }
         if flow != Flow::Enqueue || !replies.is_empty() {
             return Ok(replies);
@@ -49,7 +61,7 @@ impl SimulatedStream {
         let address = ReplyAddress { connection, stream: StreamId::default() };
         self.exchange.enqueue(address, context, clock::now());
         self.verdict = self.exchange.is_queued().then_some(verdict);
-        take_replies(context)
+        self.take_replies(context)
     }
 
     pub(crate) fn is_queued(&self) -> bool {
@@ -59,18 +71,36 @@ impl SimulatedStream {
     /// Returns the replies to a queued request once it has been dispatched or rejected.
     pub(crate) fn poll_queue(&mut self, context: &mut ThreadContext) -> Option<Replies> {
         let (_, verdict) = self.verdict.as_mut()?.try_recv().ok()?;
-        let flow = self.exchange.on_verdict(verdict, context, clock::now());
+        Some(self.on_verdict(verdict, context))
+    }
+
+    /// If the request is queued, returns its future verdict, for [`Self::on_verdict`]. This is the
+    /// alternative to polling.
+    pub(crate) fn take_verdict(
+        &mut self,
+    ) -> Option<impl Future<Output = Option<QueueVerdict>> + use<>> {
+        let mut channel = self.verdict.take()?;
+        Some(async move { Some(channel.recv().await?.1) })
+    }
+
+    /// Returns the replies to a request that has left the queue.
+    pub(crate) fn on_verdict(
+        &mut self,
+        verdict: QueueVerdict,
+        context: &mut ThreadContext,
+    ) -> Replies {
         self.verdict = None;
-        Some(flow.map_err(|error| error.to_string()).and_then(|_| take_replies(context)))
+        let flow = self.exchange.on_verdict(verdict, context, clock::now());
+        flow.map_err(|error| error.to_string()).and_then(|_| self.take_replies(context))
     }
 
     pub(crate) fn close(self, context: &ThreadContext) {
         self.exchange.close(context);
     }
-}
 
-fn take_replies(context: &mut ThreadContext) -> Replies {
-    let replies = replies::decode(context.outbox.messages());
-    context.outbox.clear();
-    replies.map_err(|error| error.to_string())
+    fn take_replies(&self, context: &mut ThreadContext) -> Replies {
+        let replies = replies::decode(context.outbox.messages().take(self.replies_max));
+        context.outbox.clear();
+        replies.map_err(|error| error.to_string())
+    }
 }

@@ -30,9 +30,9 @@ use convoy_replication::{
 };
 use convoy_runtime::clock;
 use convoy_scrape::{Dial, ScrapeConnections};
-use convoy_serving::{extproc::PoolService, limits::ResourceLimiter};
+use convoy_serving::{extproc::PoolService, limits::ResourceLimiter, pools::PublishedPools};
 use convoy_simulation::{Disks, SimulatedNetwork, address};
-use prometheus_client::registry::Registry;
+use prometheus_client::{encoding::text::encode_registry, registry::Registry};
 
 use super::{
     engines::Engines,
@@ -96,7 +96,27 @@ pub(crate) struct RunningCore {
     pub(crate) log: RaftLog,
     pub(crate) gateway: Gateway,
     pub(crate) started_at: tokio::time::Instant,
+    pub(crate) metrics: ReplicaMetrics,
     tree: ActorTree,
+}
+
+/// The registries behind a replica's `/metrics`.
+#[derive(Clone)]
+pub(crate) struct ReplicaMetrics {
+    process: Arc<Registry>,
+    pools: PublishedPools,
+}
+
+impl ReplicaMetrics {
+    /// The metrics in Prometheus text format.
+    pub(crate) fn render(&self) -> String {
+        let (pool, mut text) = (&self.pools.load().default_pool, String::new());
+        for registry in [&self.process, &pool.metrics, &pool.configured_metrics] {
+            // Writing to a `String` cannot fail.
+            let _infallible = encode_registry(&mut text, registry);
+        }
+        text
+    }
 }
 
 impl RunningCore {
@@ -192,11 +212,13 @@ impl SimulatedReplica {
         let core = ReplicaCore::new(&settings, &configuration, resources, &mut registry);
         let core = core.unwrap_or_else(|error| unreachable!("nothing is bound: {error}"));
         let (service, log) = (core.default_service(), core.log.clone());
+        let pools = core.pools.clone();
         let tree = core.start(&settings, &mut registry).await;
         let tree = tree.unwrap_or_else(|error| unreachable!("its actors start: {error}"));
         let gateway = Gateway::new(Arc::clone(&service), env.bug);
         let started_at = tokio::time::Instant::now();
-        self.running = Some(RunningCore { service, log, gateway, started_at, tree });
+        let metrics = ReplicaMetrics { process: Arc::new(registry), pools };
+        self.running = Some(RunningCore { service, log, gateway, started_at, metrics, tree });
         release
     }
 

@@ -10,6 +10,7 @@
 //! vLLM reserves one of `num_gpu_blocks` for padding.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 
 use super::tokens::TokenBlockHash;
 
@@ -27,6 +28,24 @@ struct Block {
     duplicate: Option<BlockId>,
 }
 
+/// Uses a block's hash as it is. Hashing it again would dominate the cost of long prompts.
+#[derive(Default)]
+struct IdentityHasher(u64);
+
+impl Hasher for IdentityHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().fold(self.0, |state, &byte| state.rotate_left(8) ^ u64::from(byte));
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 /// The cache. Its memory grows with the blocks that were ever used, up to the capacity.
 #[derive(Debug)]
 pub struct KvCache {
@@ -35,7 +54,7 @@ pub struct KvCache {
     /// The blocks that were used at least once, indexed by [`BlockId`].
     blocks: Vec<Block>,
     /// The first block of each hash.
-    by_hash: HashMap<TokenBlockHash, BlockId>,
+    by_hash: HashMap<TokenBlockHash, BlockId, BuildHasherDefault<IdentityHasher>>,
     free_head: Option<BlockId>,
     free_tail: Option<BlockId>,
     free_count: usize,
@@ -47,7 +66,7 @@ impl KvCache {
             capacity: usize::try_from(capacity).unwrap_or(usize::MAX),
             prefix_caching,
             blocks: Vec::new(),
-            by_hash: HashMap::new(),
+            by_hash: HashMap::default(),
             free_head: None,
             free_tail: None,
             free_count: 0,
@@ -73,6 +92,26 @@ impl KvCache {
         hashes.iter().take_while(|hash| self.by_hash.contains_key(hash)).count()
     }
 
+    /// Whether a new request with the cached `hits` could grow to `total` blocks.
+    pub fn fits(&self, hits: &[TokenBlockHash], total: usize) -> bool {
+        let ids = hits.iter().filter_map(|hash| self.by_hash.get(hash));
+        total <= self.free()
+            || total <= self.free() + ids.filter(|&&id| self.block(id).references > 0).count()
+    }
+
+    /// Caches as many leading `hashes` as fit, as the most recently used blocks.
+    pub fn store(&mut self, hashes: &[TokenBlockHash]) {
+        let hashes = hashes.get(..self.free()).unwrap_or(hashes);
+        let (hits, new) = hashes.split_at(self.matched(hashes));
+        let mut blocks = Vec::with_capacity(hashes.len());
+        if self.grow(&mut blocks, hits, hashes.len()) {
+            for (&id, &hash) in blocks.iter().skip(hits.len()).zip(new) {
+                self.fill(id, hash);
+            }
+            self.release(&blocks);
+        }
+    }
+
     /// Grows a request's `blocks` to `total`: first the cached blocks for `hits`, then new ones.
     /// Returns false and changes nothing if too few blocks are free.
     ///
@@ -85,6 +124,9 @@ impl KvCache {
         total: usize,
     ) -> bool {
         debug_assert!(hits.is_empty() || blocks.is_empty(), "hits come before all other blocks");
+        if hits.is_empty() && total <= blocks.len() {
+            return true;
+        }
         let hit_ids: Vec<BlockId> =
             hits.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
         debug_assert_eq!(hit_ids.len(), hits.len(), "hits are looked up in the same step");
@@ -133,7 +175,8 @@ impl KvCache {
         }
     }
 
-    fn free(&self) -> usize {
+    /// The number of unreferenced blocks, whether or not they have content.
+    pub fn free(&self) -> usize {
         self.capacity - self.used()
     }
 

@@ -1,5 +1,7 @@
 //! The counters of one engine, as in vLLM's metrics.
 
+use std::time::Duration;
+
 /// One of vLLM's histogram families.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistogramFamily {
@@ -215,6 +217,8 @@ pub struct EngineCounters {
     pub cache_queries: u64,
     pub cache_hits: u64,
     pub preemptions: u64,
+    /// The part of all steps' durations that went to prefill, including recomputation.
+    pub prefill_time: Duration,
     /// The largest numbers of running and of waiting sequences.
     pub running_peak: u64,
     pub waiting_peak: u64,

@@ -7,12 +7,16 @@
 //! cached prompt still recomputes its last block, because the first output token needs the last
 //! prompt token.
 //!
+//! The optional CPU tier is a second LRU prefix cache, to which a sequence's blocks are copied when
+//! it releases them. Its hits count as cached tokens. Copying them back delays the whole step.
+//!
 //! With the names of [`EngineTiming`], a step lasts:
 //!
 //! ```text
 //!   prefill_overhead                                 if it starts a prefill
 //! + prefill_per_token      * prefill tokens
 //! + attention_per_kilopair * (prefill token, earlier token) pairs / 1000
+//! + cpu_transfer_per_token * tokens loaded from the CPU tier
 //! + inter_token_latency                              if it decodes
 //! + decode_per_sequence    * (decoding sequences - 1)
 //! + decode_per_kilotoken   * their context tokens / 1000
@@ -37,6 +41,7 @@ use super::settings::{EngineSettings, EngineTiming};
 pub struct SimulatedEngine {
     settings: EngineSettings,
     cache: KvCache,
+    cpu_cache: Option<KvCache>,
     slots: AdapterSlots,
     waiting: VecDeque<EngineSequence>,
     /// In the order of admission.
@@ -44,6 +49,8 @@ pub struct SimulatedEngine {
     counters: EngineCounters,
     usages: UsageHistory,
     next_id: u64,
+    /// Whether the current step only decodes, and no request has arrived or left since it began.
+    is_steady: bool,
 }
 
 /// What one step computes.
@@ -56,6 +63,8 @@ struct EngineStep {
     /// Pairs of a prefill token and an earlier token of its sequence.
     attention_pairs: usize,
     starts_prefill: bool,
+    /// Tokens that are loaded from the CPU tier.
+    transferred_tokens: usize,
     decodes: u32,
     /// The total context length of the decoding sequences.
     decode_context_tokens: usize,
@@ -77,11 +86,15 @@ impl EngineStep {
         }
     }
 
-    fn duration(&self, timing: &EngineTiming) -> Duration {
+    fn prefill_time(&self, timing: &EngineTiming) -> Duration {
         let start = if self.starts_prefill { timing.prefill_overhead } else { Duration::ZERO };
-        let times = |each: Duration, count: usize| each * u32::try_from(count).unwrap_or(u32::MAX);
-        let prefill = times(timing.prefill_per_token, self.prefill_tokens)
-            + times(timing.attention_per_1k_token_pairs, self.attention_pairs / 1000);
+        start
+            + times(timing.prefill_per_token, self.prefill_tokens)
+            + times(timing.attention_per_1k_token_pairs, self.attention_pairs / 1000)
+            + times(timing.cpu_transfer_per_token, self.transferred_tokens)
+    }
+
+    fn duration(&self, timing: &EngineTiming) -> Duration {
         let decode = match self.decodes {
             0 => Duration::ZERO,
             decodes => {
@@ -89,16 +102,23 @@ impl EngineStep {
                 timing.inter_token_latency + timing.decode_per_sequence * (decodes - 1) + context
             }
         };
-        start + prefill + decode + timing.adapter_load * self.adapters_loaded
+        self.prefill_time(timing) + decode + timing.adapter_load * self.adapters_loaded
     }
+}
+
+fn times(each: Duration, count: usize) -> Duration {
+    each * u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 impl SimulatedEngine {
     pub fn new(settings: EngineSettings) -> Self {
         let mut usages = UsageHistory::default();
         usages.record(AdapterUsage::default(), Duration::ZERO);
+        let cpu_blocks = settings.cpu_cache_tokens / settings.block_tokens.max(1);
+        let cpu_blocks = u32::try_from(cpu_blocks).unwrap_or(u32::MAX);
         Self {
             cache: KvCache::new(settings.usable_blocks(), settings.prefix_caching),
+            cpu_cache: (cpu_blocks > 0).then(|| KvCache::new(cpu_blocks, settings.prefix_caching)),
             slots: AdapterSlots::new(settings.max_loras),
             settings,
             waiting: VecDeque::new(),
@@ -106,6 +126,7 @@ impl SimulatedEngine {
             counters: EngineCounters::default(),
             usages,
             next_id: 0,
+            is_steady: false,
         }
     }
 
@@ -113,6 +134,7 @@ impl SimulatedEngine {
     pub fn submit(&mut self, request: SequenceRequest, now: Duration) -> SequenceId {
         let id = SequenceId(self.next_id);
         self.next_id += 1;
+        self.is_steady = false;
         self.counters.submitted += 1;
         self.waiting.push_back(EngineSequence::new(id, request, now));
         self.counters.waiting_peak = self.counters.waiting_peak.max(self.waiting.len() as u64);
@@ -126,11 +148,11 @@ impl SimulatedEngine {
         if let Some(index) = self.waiting.iter().position(|sequence| sequence.id == id) {
             self.waiting.remove(index);
         } else if let Some(index) = self.running.iter().position(|sequence| sequence.id == id) {
-            let sequence = self.running.remove(index);
-            self.cache.release(&sequence.blocks_held);
+            self.running.remove(index).release(&mut self.cache, self.cpu_cache.as_mut());
         } else {
             return;
         }
+        self.is_steady = false;
         self.counters.finished(Finish::Abort);
         self.record_adapter_usage(now);
     }
@@ -140,9 +162,11 @@ impl SimulatedEngine {
         let batch = self.schedule(now);
         // A step that only preempted sequences has freed blocks for others.
         let batch = if batch.preempted && !batch.scheduled { self.schedule(now) } else { batch };
+        self.is_steady = batch.decodes as usize == self.running.len() && !batch.preempted;
         if !batch.scheduled {
             return None;
         }
+        self.counters.prefill_time += batch.prefill_time(&self.settings.timing);
         self.counters.running_peak = self.counters.running_peak.max(self.running.len() as u64);
         let tokens = self.settings.step_tokens_max.saturating_sub(batch.tokens_left);
         self.counters.observe(HistogramFamily::IterationTokens, as_f64(tokens));
@@ -161,12 +185,27 @@ impl SimulatedEngine {
             let Some(finish) = sequence.finish() else {
                 return true;
             };
-            cache.release(&sequence.blocks_held);
+            sequence.release(cache, self.cpu_cache.as_mut());
             counters.finished(finish);
             sequence.observe_end(now, counters);
             false
         });
         self.record_adapter_usage(now);
+    }
+
+    /// A number of steps, from the current one on, in which no response starts or ends unless a
+    /// request is submitted or cancelled. The step after each lasts at least as long as it does.
+    pub fn uneventful_steps(&self) -> usize {
+        // Evictions can shorten a waiting request's cached prefix, so that its first chunk fits.
+        let may_start = !self.waiting.is_empty() && !self.settings.requires_whole_prompt;
+        if !self.is_steady || may_start {
+            return 0;
+        }
+        let Some(shortest) = self.running.iter().map(EngineSequence::remaining).min() else {
+            return 0;
+        };
+        let before_preemption = self.cache.free() / self.running.len() * self.settings.block_tokens;
+        shortest.saturating_sub(1).min(before_preemption)
     }
 
     pub fn running(&self) -> usize {
@@ -229,7 +268,7 @@ impl SimulatedEngine {
         let Some(mut sequence) = self.running.pop() else {
             return;
         };
-        self.cache.release(&std::mem::take(&mut sequence.blocks_held));
+        sequence.release(&mut self.cache, self.cpu_cache.as_mut());
         self.counters.preemptions += 1;
         self.waiting.push_front(sequence);
     }
@@ -271,20 +310,27 @@ impl SimulatedEngine {
         let hashes = sequence.hashes();
         let cacheable = hashes.get(..blocks_max.min(hashes.len())).unwrap_or_default();
         let hits = cacheable.get(..self.cache.matched(cacheable)).unwrap_or_default();
-        let hit_tokens = hits.len() * block_tokens;
+        if self.settings.requires_whole_prompt
+            && !self.cache.fits(hits, sequence.tokens().div_ceil(block_tokens))
+        {
+            return false;
+        }
+        let (gpu_blocks, rest) = (hits.len(), cacheable.get(hits.len()..).unwrap_or_default());
+        let cpu_blocks = self.cpu_cache.as_ref().map_or(0, |cache| cache.matched(rest));
+        let hit_tokens = (gpu_blocks + cpu_blocks) * block_tokens;
         let tokens = (sequence.tokens() - hit_tokens).min(batch.tokens_left);
         let blocks = (hit_tokens + tokens).div_ceil(block_tokens);
         let mut blocks_held = Vec::with_capacity(blocks);
         if !self.cache.grow(&mut blocks_held, hits, blocks) {
             return false;
         }
-        let hit_blocks = hits.len();
         sequence.blocks_held = blocks_held;
-        if sequence.start(hit_blocks, block_tokens, now) {
+        if sequence.start(hit_tokens, gpu_blocks, now) {
             self.counters.cache_queries += sequence.tokens() as u64;
             self.counters.cache_hits += hit_tokens as u64;
         }
         batch.starts_prefill = true;
+        batch.transferred_tokens += cpu_blocks * block_tokens;
         batch.add(tokens, hit_tokens, false);
         sequence.schedule(tokens, block_tokens, &mut self.cache);
         true

@@ -111,11 +111,24 @@ impl EngineSequence {
         self.chain.hashes()
     }
 
-    /// Starts the prefill after `hit_blocks` cached blocks. Returns true the first time, and false
-    /// when resuming after a preemption.
-    pub(super) fn start(&mut self, hit_blocks: usize, block_tokens: usize, now: Duration) -> bool {
-        self.computed = hit_blocks * block_tokens;
-        self.filled = hit_blocks;
+    /// The number of tokens that it has yet to generate.
+    pub(super) fn remaining(&self) -> usize {
+        self.output_tokens_max - self.output_tokens
+    }
+
+    /// Releases its blocks, and copies the full ones to the CPU tier if there is one.
+    pub(super) fn release(&mut self, cache: &mut KvCache, cpu_cache: Option<&mut KvCache>) {
+        cache.release(&std::mem::take(&mut self.blocks_held));
+        if let Some(cpu_cache) = cpu_cache {
+            cpu_cache.store(self.hashes().get(..self.filled).unwrap_or_default());
+        }
+    }
+
+    /// Starts the prefill after `cached_tokens`, whose first `gpu_blocks` blocks were already on the
+    /// GPU. Returns true the first time, and false when resuming after a preemption.
+    pub(super) fn start(&mut self, cached_tokens: usize, gpu_blocks: usize, now: Duration) -> bool {
+        self.computed = cached_tokens;
+        self.filled = gpu_blocks;
         let is_first = self.cached_tokens.is_none();
         self.cached_tokens.get_or_insert(self.computed);
         self.times.started.get_or_insert(now);
@@ -127,8 +140,9 @@ impl EngineSequence {
     pub(super) fn schedule(&mut self, tokens: usize, block_tokens: usize, cache: &mut KvCache) {
         self.scheduled = tokens;
         let full = (self.computed + tokens) / block_tokens;
-        let blocks = self.blocks_held.iter().zip(self.chain.hashes()).take(full).skip(self.filled);
-        for (&id, &hash) in blocks {
+        let ids = self.blocks_held.get(self.filled..full).unwrap_or_default();
+        let hashes = self.chain.hashes().get(self.filled..).unwrap_or_default();
+        for (&id, &hash) in ids.iter().zip(hashes) {
             cache.fill(id, hash);
         }
         self.filled = self.filled.max(full);

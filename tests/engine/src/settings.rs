@@ -26,6 +26,9 @@ pub struct EngineTiming {
     /// Added per 1,000 context tokens of the sequences that decode in a step.
     #[arg(long, default_value = "0ms", value_parser = duration)]
     pub decode_per_kilotoken: Duration,
+    /// Time per token to copy cached blocks from the CPU tier to the GPU.
+    #[arg(long, default_value = "2us", value_parser = duration)]
+    pub cpu_transfer_per_token: Duration,
     /// Time to load a LoRA adapter.
     #[arg(long, default_value = "20ms", value_parser = duration)]
     pub adapter_load: Duration,
@@ -40,6 +43,12 @@ pub struct EngineSettings {
     /// Blocks in the KV cache, one of which is padding.
     #[arg(long = "num-gpu-blocks", default_value_t = 8193)]
     pub blocks: u32,
+    /// The size of a second prefix cache in CPU memory, as with KV offloading. 0 disables it.
+    #[arg(long, default_value_t = 0)]
+    pub cpu_cache_tokens: usize,
+    /// Starts a request only if its whole prompt fits in the free blocks, not just its first chunk.
+    #[arg(long = "scheduler-reserve-full-isl")]
+    pub requires_whole_prompt: bool,
     /// Turns prefix caching off. It is on by default.
     #[arg(long = "no-prefix-caching", action = ArgAction::SetFalse)]
     pub prefix_caching: bool,

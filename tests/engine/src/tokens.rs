@@ -118,6 +118,24 @@ impl TokenChain {
         Self { block_bytes, root, hashes, partial_block }
     }
 
+    /// The chain of a prompt without text. Each of `ids` stands for the content of a full block,
+    /// and `partial_tokens` further tokens follow them.
+    pub fn of_block_ids(
+        ids: impl IntoIterator<Item = u64>,
+        partial_tokens: usize,
+        block_tokens: usize,
+    ) -> Self {
+        let mut parent = 0;
+        let hashes = ids.into_iter().map(|id| {
+            let hash = TokenBlockHash::of(&id.to_le_bytes(), parent);
+            parent = hash.0.get();
+            hash
+        });
+        let partial_block = Tokens { bytes: vec![0; partial_tokens * TOKEN_BYTES] };
+        let block_bytes = block_tokens.max(1) * TOKEN_BYTES;
+        Self { block_bytes, root: 0, hashes: hashes.collect(), partial_block }
+    }
+
     pub fn push(&mut self, token: [u8; TOKEN_BYTES]) {
         self.partial_block.bytes.extend_from_slice(&token);
         if self.partial_block.bytes.len() == self.block_bytes {

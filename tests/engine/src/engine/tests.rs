@@ -216,6 +216,67 @@ fn a_preempted_request_waits_for_the_next_step_and_goes_before_others() {
 }
 
 #[test]
+fn a_prompt_that_must_fit_whole_waits_instead_of_being_preempted() {
+    let preemptions = |requires_whole_prompt| {
+        let mut fixture = Fixture::new(EngineSettings {
+            blocks: 11,
+            step_tokens_max: 8,
+            requires_whole_prompt,
+            ..settings()
+        });
+        fixture.submit(request("a", 16, 8));
+        fixture.submit(request("b", 32, 1));
+        fixture.run_until_idle();
+        assert_eq!(fixture.engine.counters().generation_tokens, 9);
+        fixture.engine.counters().preemptions
+    };
+    assert!(preemptions(false) > 0);
+    assert_eq!(preemptions(true), 0);
+}
+
+#[test]
+fn the_cpu_tier_serves_evicted_blocks_at_the_cost_of_their_transfer() {
+    let mut settings = EngineSettings { blocks: 11, cpu_cache_tokens: 80, ..settings() };
+    settings.timing.cpu_transfer_per_token = Duration::from_micros(250);
+    let mut fixture = Fixture::new(settings);
+    fixture.run(request("a", 37, 1));
+    fixture.run(request("b", 37, 1));
+    let id = fixture.submit(request("a", 37, 1));
+    // The transfer of 36 tokens takes 9 ms, and the last token is computed.
+    assert_eq!(fixture.step(), Some(110));
+    assert_eq!(fixture.progress[&id].cached_tokens, 36);
+    // The blocks are on the GPU again.
+    fixture.submit(request("a", 37, 1));
+    assert_eq!(fixture.step(), Some(101));
+    // The tier holds 20 blocks, so a third prompt leaves two of the least recently used one.
+    fixture.run(request("c", 37, 1));
+    assert_eq!(fixture.run(request("b", 37, 1)).cached_tokens, 8);
+}
+
+#[test]
+fn no_response_starts_or_ends_in_uneventful_steps() {
+    let requests = prop::collection::vec((1..20_usize, 1..20_usize), 1..8);
+    check(&(11..30_u32, any::<bool>(), requests), |(blocks, requires_whole_prompt, requests)| {
+        let mut engine =
+            SimulatedEngine::new(EngineSettings { blocks, requires_whole_prompt, ..settings() });
+        for (name, (tokens, output_tokens)) in ('a'..).zip(requests) {
+            engine.submit(request(&name.to_string(), tokens, output_tokens), Duration::ZERO);
+        }
+        let (mut promised, mut shortest) = (0_usize, Duration::ZERO);
+        while let Some(duration) = engine.begin_step(Duration::ZERO) {
+            assert!(duration >= shortest);
+            promised = promised.saturating_sub(1).max(engine.uneventful_steps());
+            shortest = if promised > 0 { duration } else { Duration::ZERO };
+            let mut progress = Vec::new();
+            engine.end_step(Duration::ZERO, &mut progress);
+            let is_event = |it: &SequenceProgress| it.output_tokens == 1 || it.finish.is_some();
+            assert!(promised == 0 || !progress.iter().any(|(_, it)| is_event(it)));
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_cancelled_sequence_frees_its_blocks_immediately() {
     let mut fixture = Fixture::new(EngineSettings { running_max: 1, ..settings() });
     let runs = fixture.submit(request("a", 20, 50));
