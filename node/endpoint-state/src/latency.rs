@@ -207,7 +207,8 @@ impl LatencyModel {
         now: Instant,
     ) -> PrefillEstimate {
         let prefill_s = self.slowdown_factor() * pool.prefill_s(work);
-        PrefillEstimate { work, tokens, wait_s: self.backlog_s(pool, now), prefill_s }
+        let wait_s = self.backlog_s(pool, now);
+        PrefillEstimate { work, tokens, wait_s, prefill_s, is_lower_bound: false }
     }
 
     /// The seconds until the engine has prefilled everything that was sent to it.
@@ -307,6 +308,13 @@ impl LatencyModel {
     fn prefill_abandoned(&self, work: PrefillWork, now: Instant) {
         self.period.invalidate();
         self.prefill_finished(work, now);
+    }
+
+    /// Keeps the current busy period out of the fit on all replicas. No replica times a period
+    /// during which the sum of unobserved prefills changes, and that sum is gossiped.
+    fn exclude_period(&self, now: Instant) {
+        self.local.unobserved_us.fetch_add(1, Relaxed);
+        self.add_unobserved(1, now);
     }
 
     /// Counts an unobserved prefill that should take `estimate_s`.

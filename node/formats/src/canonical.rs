@@ -42,12 +42,12 @@ pub(super) use media::Medium;
 /// Bytes of canonical text per token.
 const TOKEN_BYTES: u64 = 4;
 
-/// The most pieces of prompt text kept for one request, which limits their memory to 384 KiB.
+/// The most pieces of prompt text kept for one request, which limits their memory to 1.5 MiB.
 ///
 /// A message has two pieces, its role and its text, and one more for each further content part. A
 /// list of prompts has one per prompt. Pieces beyond the limit are dropped, so such a prompt
-/// matches only by its prefix.
-pub const PIECES_MAX: usize = 16_384;
+/// matches only by its prefix. A million tokens fit even in messages of 32 tokens.
+pub const PIECES_MAX: usize = 65_536;
 
 /// How a span of the body is converted to canonical text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,6 +16,8 @@ mod proposer;
 
 mod hints;
 
+mod delta_policy;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;

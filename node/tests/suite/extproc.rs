@@ -20,6 +20,7 @@ mod formats;
 mod headers;
 mod index;
 mod limits;
+mod long_contexts;
 mod memory;
 mod metrics_formats;
 mod metrics_reference;

@@ -62,7 +62,14 @@ fn with_scheduler(
     let scheduler = load(&source, &Overrides::default(), &PLUGINS).unwrap().scheduler;
     let headers = HeaderList::default();
     let mut context = PickContext::new(view, now, Duration::from_secs(2), &headers);
-    context.prompt = Some(PromptMatch { blocks: 10, block_tokens: 64, matched, hashes: &[] });
+    context.prompt = Some(PromptMatch {
+        blocks: 10,
+        block_tokens: 64,
+        tokens: 640,
+        is_truncated: false,
+        matched,
+        hashes: &[],
+    });
     let (mut eligible, mut scratch) = (Vec::new(), PickScratch::default());
     let mut random = fastrand::Rng::with_seed(5);
     candidates(view, None, &mut eligible);

@@ -120,3 +120,24 @@ fn a_rejected_request_leaves_no_backlog_on_any_replica() {
     check(&local, 1.0, 2.0);
     check(&peer, 1.0, 2.0);
 }
+
+#[test]
+fn a_prefill_of_unknown_size_is_timed_by_no_replica() {
+    for (is_lower_bound, is_streamed) in
+        [(false, true), (true, true), (false, false), (true, false)]
+    {
+        let (state, peer) = (std::sync::Arc::<EndpointState>::default(), LatencyModel::default());
+        let known = state.latency.estimate(prompt(10), 500_000, &POOL, after(0.0));
+        let estimate = PrefillEstimate { is_lower_bound, ..known };
+        let clock = || after(9.0);
+        let mut tracker =
+            RequestTracker::start(&state, &state, estimate, is_streamed, 1, after(0.0), clock);
+        peer.add_peer_report(&LatencyReport::default(), &state.latency.local_report(), after(0.0));
+        tracker.on_chunk(after(8.0));
+        tracker.on_end(Some(1), after(8.0));
+        peer.end_period_if_idle(after(8.0));
+        let is_timed = |model: &LatencyModel| model.take_observations().timed.time_us > 0;
+        assert_eq!(is_timed(&state.latency), !is_lower_bound, "streamed: {is_streamed}");
+        assert_eq!(is_timed(&peer), is_streamed && !is_lower_bound, "streamed: {is_streamed}");
+    }
+}

@@ -25,6 +25,9 @@ pub struct PrefillEstimate {
     /// The time until the prefill starts.
     pub wait_s: f64,
     pub prefill_s: f64,
+    /// Whether the engine may have more to prefill than `work`, because only a part of the prompt
+    /// was matched. The request's time then says nothing about the prefill speed.
+    pub is_lower_bound: bool,
 }
 
 /// Counts a request in the latency model until the tracker is dropped.
@@ -74,6 +77,9 @@ impl RequestTracker {
             prefill.latency.unobserved_prefill_started(estimate.prefill_s, sent_at);
             Phase::Unobserved
         };
+        if estimate.is_lower_bound {
+            prefill.latency.exclude_period(sent_at);
+        }
         let kv_tokens = estimate.tokens.saturating_mul(weight);
         decode.latency.add_kv_tokens(kv_tokens);
         let (prefill, decode) = (Arc::clone(prefill), Arc::clone(decode));
@@ -137,7 +143,7 @@ impl RequestTracker {
                 }
                 self.record_decode(since, now);
             }
-            (Phase::Unobserved, Some(output_tokens)) => {
+            (Phase::Unobserved, Some(output_tokens)) if !self.estimate.is_lower_bound => {
                 let wait = Duration::try_from_secs_f64(self.estimate.wait_s).unwrap_or_default();
                 let time_us =
                     micros(now.saturating_duration_since(self.sent_at).saturating_sub(wait));

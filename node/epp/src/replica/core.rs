@@ -49,7 +49,7 @@ const SIGHTING_LIMITS: SightingLimits = SightingLimits {
     memberships_max: (64 << 20) / HOLDING_BYTES,
     // The index's writer applies far more in a millisecond than gateways send requests.
     sightings_waiting_max: 8192,
-    // Enough for the chains of 8,192 open requests of 131,072 tokens each, or of 200,000 requests
+    // Enough for the chains of 1,000 open requests of a million tokens each, or of 200,000 requests
     // of 3,000 tokens each.
     sightings_bytes_max: 128 << 20,
 };

@@ -33,7 +33,7 @@ pub(super) struct Saturation {
     parts: Vec<DetectorPart>,
     pub(super) filter: Option<Named<dyn Filter>>,
     /// Whether the configuration declares the detector.
-    is_declared: bool,
+    pub(super) is_declared: bool,
 }
 
 impl Saturation {

@@ -107,8 +107,8 @@ pub(super) fn check(
     let saturation =
         admission::saturation(raw, detector.as_ref(), &declared, plugins, &mut notices)?;
     let saturation = saturation.with_limits(&overrides.saturation, &mut notices);
-    let filter = if raw.version == ConfigVersion::V1 { saturation.filter.as_ref() } else { None };
-    let profiles = profile::check(&raw.profiles, &declared, plugins, filter, &mut notices)?;
+    let implied = (raw.version == ConfigVersion::V1).then_some(&saturation);
+    let profiles = profile::check(&raw.profiles, &declared, plugins, implied, &mut notices)?;
     notices.extend(profile::unused_plugins(&declared, &profiles));
     if profile::is_random(&profiles, &declared) {
         notices.push("no plugin scores endpoints, so requests go to any that is ready".to_owned());

@@ -4,6 +4,7 @@ use convoy_config_syntax::document::{DocumentProblem, KeyPath};
 
 use super::{
     ConfigProblem, InvalidConfig,
+    admission::Saturation,
     declared::{Declared, DeclaredPlugins, kind},
     raw::{RawProfile, RawStep, Reference},
 };
@@ -15,17 +16,18 @@ use crate::{
 
 const DEFAULT_PROFILE: &str = "default";
 
-/// Builds the profiles; the result has at least one. `saturation` becomes the last filter of each.
+/// Builds the profiles; the result has at least one. `saturation` may add a last filter to each.
 pub(super) fn check(
     raw: &[RawProfile<'_>],
     declared: &DeclaredPlugins<'_>,
     plugins: &Registry,
-    saturation: Option<&Named<dyn Filter>>,
+    saturation: Option<&Saturation>,
     notices: &mut Vec<String>,
 ) -> Result<Vec<Profile>, InvalidConfig> {
+    let implied = |scorers: &[Weighted]| saturation.and_then(|it| implied_filter(it, scorers));
     let build = |name: &str, parts: ProfileParts| Profile {
         name: name.to_owned(),
-        filters: parts.filters.into_iter().chain(saturation.cloned()).collect(),
+        filters: parts.filters.into_iter().chain(implied(&parts.scorers)).collect(),
         scorers: parts.scorers,
         picker: match parts.picker {
             Some((picker, _)) => picker,
@@ -55,6 +57,15 @@ pub(super) fn check(
         profiles.push(build(profile.name, parts));
     }
     Ok(profiles)
+}
+
+/// The detector's filter for a profile with these `scorers`.
+///
+/// The cost already weighs a queue against a cache miss, while the filter would send a long context
+/// away from its cache to avoid a short wait. The limits of a declared detector hold regardless.
+fn implied_filter(saturation: &Saturation, scorers: &[Weighted]) -> Option<Named<dyn Filter>> {
+    let uses_cost = scorers.iter().any(|weighted| weighted.scorer.plugin.uses_cost());
+    if uses_cost && !saturation.is_declared { None } else { saturation.filter.clone() }
 }
 
 /// Whether endpoints end up being picked at random although no picker was declared.

@@ -119,6 +119,8 @@ pub struct PickFixture {
     pub matched: Vec<u32>,
     /// The length of the prompt, if it is not that of its blocks.
     pub prompt_tokens: Option<u32>,
+    /// Whether the blocks end at the limit of matching.
+    pub is_truncated: bool,
     pub has_media: bool,
     pub sessions: Vec<SessionBinding>,
     /// Which endpoints have served the sessions, as in [`SessionMatches`].
@@ -143,6 +145,7 @@ impl PickFixture {
             hashes: Vec::new(),
             matched: rows.iter().map(|row| row.matched_blocks).collect(),
             prompt_tokens: None,
+            is_truncated: false,
             has_media: false,
             sessions: Vec::new(),
             served: Vec::new(),
@@ -158,11 +161,13 @@ impl PickFixture {
     pub fn context(&self) -> PickContext<'_> {
         let (matched, hashes) = (&self.matched, &self.hashes);
         let (blocks, block_tokens) = self.prompt.unwrap_or_default();
-        let prompt = self.prompt.map(|_| PromptMatch { blocks, block_tokens, matched, hashes });
+        let (tokens, is_truncated) = (blocks * block_tokens, self.is_truncated);
+        let prompt = PromptMatch { blocks, block_tokens, tokens, is_truncated, matched, hashes };
+        let prompt = self.prompt.map(|_| prompt);
         PickContext {
             model: &self.model,
             prompt,
-            prompt_tokens: self.prompt_tokens.unwrap_or(blocks * block_tokens),
+            prompt_tokens: self.prompt_tokens.unwrap_or(tokens),
             has_media: self.has_media,
             sessions: SessionMatches { bindings: &self.sessions, served: &self.served },
             peer: self.peer,

@@ -52,8 +52,13 @@ pub struct PickContext<'a> {
 pub struct PromptMatch<'a> {
     /// Blocks in the request's chains, all chains together.
     pub blocks: u32,
-    /// Engine tokens in one block.
+    /// Engine tokens in one block, rounded. Over thousands of blocks the error exceeds what a turn
+    /// adds to a conversation, so amounts of work are derived from `tokens`.
     pub block_tokens: u32,
+    /// Engine tokens in all blocks together.
+    pub tokens: u32,
+    /// Whether the prompt goes on beyond the longest prefix that is matched.
+    pub is_truncated: bool,
     /// Matched blocks by position in [`View::members`].
     pub matched: &'a [u32],
     /// The hashes of the blocks, one chain after the other.
@@ -67,12 +72,35 @@ impl PromptMatch<'_> {
     }
 
     pub fn matched_tokens(&self, candidate: Candidate) -> u32 {
-        self.matched_blocks(candidate).saturating_mul(self.block_tokens)
+        let scaled = u64::from(self.tokens) * u64::from(self.matched_blocks(candidate));
+        u32::try_from(scaled.checked_div(self.blocks.into()).unwrap_or(0)).unwrap_or(u32::MAX)
     }
 
     /// The tokens of the full blocks that `candidate` is predicted not to have cached.
     pub fn unmatched_tokens(&self, candidate: Candidate) -> u32 {
-        self.blocks.saturating_sub(self.matched_blocks(candidate)).saturating_mul(self.block_tokens)
+        self.tokens.saturating_sub(self.matched_tokens(candidate))
+    }
+
+    /// Whether the match at `candidate` reaches the limit, so that any part of the rest may be
+    /// cached. If it ends earlier, the rest is uncached: engines reuse only prefixes.
+    pub fn has_unknown_tail(&self, candidate: Candidate) -> bool {
+        self.is_truncated && self.matched_blocks(candidate) >= self.blocks
+    }
+
+    /// The tokens that `candidate` is known to lack, of a prompt of `prompt_tokens`. An
+    /// [unknown tail](Self::has_unknown_tail) is not work: counting it would make the endpoint that
+    /// has a long context cached look busy on every turn.
+    pub fn uncached_tokens(&self, candidate: Candidate, prompt_tokens: u32) -> u32 {
+        if self.has_unknown_tail(candidate) {
+            return 0;
+        }
+        prompt_tokens.saturating_sub(self.matched_tokens(candidate))
+    }
+
+    /// The candidate with the longest match; `None` if the view is empty.
+    pub fn longest(&self) -> Option<Candidate> {
+        let (position, _) = (0..).zip(self.matched).max_by_key(|&(_, blocks)| blocks)?;
+        Some(Candidate(position))
     }
 
     /// The share of the prompt that `candidate` is predicted to have cached.
@@ -153,10 +181,10 @@ impl<'a> PickContext<'a> {
         self.member(candidate)?.endpoint.labels.get(key).map(String::as_str)
     }
 
-    /// The prompt tokens that the candidate would have to prefill.
+    /// The prompt tokens that the candidate would have to prefill, as far as that is known.
     pub fn uncached_tokens(&self, candidate: Candidate) -> u32 {
-        let cached = self.prompt.map_or(0, |prompt| prompt.matched_tokens(candidate));
-        self.prompt_tokens.saturating_sub(cached)
+        let tokens = self.prompt_tokens;
+        self.prompt.map_or(tokens, |prompt| prompt.uncached_tokens(candidate, tokens))
     }
 
     /// The prefill work of the prompt at the candidate.

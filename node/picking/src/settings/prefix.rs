@@ -102,7 +102,8 @@ pub struct PrefixProducer {
     pub notices: Vec<String>,
 }
 
-/// The parameters as written by the operator, with the defaults of llm-d-router.
+/// The parameters as written by the operator. The defaults are those of llm-d-router, except that
+/// prompts are matched whole.
 #[derive(Clone, Debug)]
 pub struct PrefixParameters {
     pub capacity_from_engine: bool,
@@ -119,10 +120,10 @@ impl Default for PrefixParameters {
         Self {
             capacity_from_engine: true,
             block_tokens: 16,
-            // The context length of current models.
-            chain_tokens_max: 131_072,
-            chain_blocks_max: 2048,
-            // A 70 GB cache of 128 KB per token holds 500,000 tokens, or 31,250 blocks of 16.
+            chain_tokens_max: 0,
+            chain_blocks_max: 0,
+            // A 70 GB cache of 128 KB per token holds 500,000 tokens, or 31,250 blocks of 16. In
+            // blocks of the minimum size, that is room for a prompt of two million tokens.
             endpoint_blocks_max: 31_250,
         }
     }

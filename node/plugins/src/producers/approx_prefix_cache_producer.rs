@@ -22,8 +22,9 @@ pub(crate) fn build(parameters: &mut Mapping<'_>) -> Result<Plugin, DocumentErro
         return Err(parameters.reject("blockSizeTokens", "1 or more, since autoTune is off"));
     }
     let chain_tokens_max = parameters.count_of("tokens", "maxPrefixTokensToMatch", 0)?;
-    let chain_blocks_max = parameters.count_of("blocks", "maxPrefixBlocksToMatch", 0)?;
-    if chain_blocks_max.is_some() && chain_tokens_max != Some(0) {
+    let mut chain_blocks_max = parameters.count_of("blocks", "maxPrefixBlocksToMatch", 0)?;
+    // llm-d-router ignores this key on its own, so configurations carry values that never applied.
+    if chain_tokens_max != Some(0) && chain_blocks_max.take().is_some() {
         let notice = "maxPrefixBlocksToMatch applies only if maxPrefixTokensToMatch is 0";
         notices.push(notice.to_owned());
     }
@@ -68,7 +69,7 @@ pub(crate) fn from_scorer_parameters(
     let configured = PrefixParameters {
         capacity_from_engine: auto_tune.unwrap_or(default.capacity_from_engine),
         block_tokens: block_tokens.unwrap_or(default.block_tokens),
-        chain_tokens_max: chain_blocks_max.map_or(default.chain_tokens_max, |_| 0),
+        chain_tokens_max: 0,
         chain_blocks_max: chain_blocks_max.unwrap_or(default.chain_blocks_max),
         endpoint_blocks_max: endpoint_blocks_max.unwrap_or(default.endpoint_blocks_max),
     };

@@ -31,7 +31,10 @@ struct TokenLoadScorer {
 impl Scorer for TokenLoadScorer {
     fn score(&self, context: &PickContext<'_>, candidates: &[Candidate], scores: &mut [f64]) {
         for (score, &candidate) in scores.iter_mut().zip(candidates) {
-            let uncached = f64::from(context.uncached_tokens(candidate));
+            // As in llm-d-router, text beyond the limit of matching counts alike for all
+            // candidates, so it favours none.
+            let cached = context.prompt.map_or(0, |prompt| prompt.matched_tokens(candidate));
+            let uncached = f64::from(context.prompt_tokens.saturating_sub(cached));
             let tokens = pending_prefill_tokens(context, candidate) + uncached;
             *score = 1.0 - tokens.min(self.tokens_max) / self.tokens_max;
         }

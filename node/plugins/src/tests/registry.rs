@@ -178,28 +178,31 @@ fn fields(it: PrefixSettings) -> (u32, Option<u32>, u32, bool) {
 
 #[test]
 fn a_block_is_64_tokens_unless_a_longer_one_is_configured() {
-    check_prefix("", (64, Some(2048), 31_250, true), 0);
+    check_prefix("", (64, None, 31_250, true), 0);
     assert_eq!(PrefixSettings::default().block_bytes(), 256);
-    check_prefix("blockSizeTokens: 16", (64, Some(2048), 31_250, true), 1);
-    check_prefix("blockSizeTokens: 128", (128, Some(1024), 31_250, true), 0);
-    check_prefix("{blockSizeTokens: 16, blockSize: 256}", (256, Some(512), 31_250, true), 1 + 1);
+    check_prefix("blockSizeTokens: 16", (64, None, 31_250, true), 1);
+    check_prefix("blockSizeTokens: 128", (128, None, 31_250, true), 0);
+    check_prefix("{blockSizeTokens: 16, blockSize: 256}", (256, None, 31_250, true), 1 + 1);
 }
 
 #[test]
 fn a_token_limit_takes_precedence_over_a_block_limit() {
     check_prefix("maxPrefixTokensToMatch: 6400", (64, Some(100), 31_250, true), 0);
-    check_prefix("maxPrefixBlocksToMatch: 9", (64, Some(2048), 31_250, true), 1);
+    check_prefix("maxPrefixBlocksToMatch: 9", (64, None, 31_250, true), 1);
     let blocks = "{maxPrefixTokensToMatch: 0, maxPrefixBlocksToMatch: 9}";
     check_prefix(blocks, (64, Some(9), 31_250, true), 0);
     let none = "{maxPrefixTokensToMatch: 0, maxPrefixBlocksToMatch: 0}";
     check_prefix(none, (64, None, 31_250, true), 0);
     check_prefix("maxPrefixTokensToMatch: 1", (64, Some(1), 31_250, true), 0);
+    check_prefix("maxPrefixTokensToMatch: 0", (64, None, 31_250, true), 0);
+    let both = "{maxPrefixTokensToMatch: 6400, maxPrefixBlocksToMatch: 9, blockSizeTokens: 128}";
+    check_prefix(both, (128, Some(50), 31_250, true), 1);
 }
 
 #[test]
 fn capacity_comes_from_the_engine_unless_tuning_is_off() {
     let off = "{autoTune: false, blockSizeTokens: 64, lruCapacityPerServer: 500}";
-    check_prefix(off, (64, Some(2048), 500, false), 0);
+    check_prefix(off, (64, None, 500, false), 0);
     assert_rejected(
         "approx-prefix-cache-producer",
         "{autoTune: false, blockSizeTokens: 0}",
@@ -218,8 +221,8 @@ fn the_oldest_api_version_accepts_index_parameters_on_the_scorer() {
     assert_eq!(older(""), None);
     let parameters = "{hashBlockSize: 5, maxPrefixBlocksToMatch: 256, lruCapacityPerServer: 31250}";
     assert_eq!(older(parameters), Some((64, Some(256), 31_250, true)));
-    assert_eq!(older("blockSize: 1024"), Some((256, Some(512), 31_250, true)));
-    assert_eq!(older("autoTune: false"), Some((64, Some(2048), 31_250, false)));
+    assert_eq!(older("blockSize: 1024"), Some((256, None, 31_250, true)));
+    assert_eq!(older("autoTune: false"), Some((64, None, 31_250, false)));
     let message = build("prefix-cache-scorer", parameters, ConfigVersion::V1Alpha1).unwrap_err();
     assert!(message.starts_with("hashBlockSize: no such key"), "{message}");
 }

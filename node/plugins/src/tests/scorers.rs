@@ -183,6 +183,29 @@ fn uncached_tokens_add_to_the_pending_prefill() {
     );
 }
 
+/// A prompt of 1,000 tokens that is matched up to 640: wholly, all but a block, and not at all.
+fn truncated_prompt() -> PickFixture {
+    let rows = [unscraped().with_match(10), unscraped().with_match(9), unscraped()];
+    PickFixture { prompt_tokens: Some(1000), is_truncated: true, ..prompt(&rows, 10) }
+}
+
+#[test]
+fn text_beyond_the_match_limit_is_work_only_after_a_miss() {
+    let mut world = truncated_prompt();
+    let work = |world: &PickFixture| {
+        [0, 1, 2].map(|position| world.context().work(Candidate(position)).tokens)
+    };
+    assert_eq!(work(&world), [0, 424, 1000]);
+    world.is_truncated = false;
+    assert_eq!(work(&world), [360, 424, 1000]);
+}
+
+#[test]
+fn token_load_counts_text_beyond_the_match_limit_alike_for_all() {
+    let parameters = "queueThresholdTokens: 1000";
+    check_in(&truncated_prompt(), "token-load-scorer", parameters, &[0.64, 0.576, 0.0]);
+}
+
 #[test]
 fn the_lowest_ttft_scores_one() {
     let rows = [unscraped(), unscraped().with_requests(1, 15_000), unscraped().with_match(10)];

@@ -1,18 +1,32 @@
-//! The wire format of hints: sightings sent directly to the peers, with their whole chains.
+//! The wire format of hints: sightings sent directly to the peers.
 //!
-//! Hints are unordered, may be lost and are never resent, since Raft delivers the same sightings a
-//! little later. A malformed hint is dropped. A withdrawal is encoded as a chain that starts with
-//! the invalid hash 0, so that releases without withdrawals drop it, too.
+//! ```text
+//! batch = hint*  DELTAS_MARKER  delta*
+//! ```
+//!
+//! A *hint* has a chain from its first block on. A *delta* has only the blocks after its *base*, a
+//! block that the receiver should have already. Release 0.1.0 takes the marker for a malformed
+//! hint, at which it stops reading, and its own batches have no marker.
+//!
+//! Batches may be lost and are never resent, since Raft delivers the same sightings a little later.
+//! A withdrawal is encoded as a chain that starts with the invalid hash 0, so that releases without
+//! withdrawals drop it, too.
 
 use std::net::SocketAddr;
 
 use bincode::Options;
 use bytes::Bytes;
-use convoy_prefix_index::{BlockHash, CHAIN_BLOCKS_MAX, Incarnation};
+use convoy_prefix_index::{BlockHash, CHAIN_BLOCKS_MAX, Incarnation, SIGHTED_BLOCKS_MAX};
 use serde::{Deserialize, Serialize};
 
 /// The size limit of a batch, which keeps head-of-line blocking short.
 const BATCH_BYTES_MAX: usize = 128 * 1024;
+
+/// The most blocks of one hint or withdrawal: half a batch. Deltas carry the rest of a chain.
+const HINT_BLOCKS_MAX: usize = BATCH_BYTES_MAX / size_of::<u64>() / 2;
+
+/// A hint begins with its address family, and this is none.
+const DELTAS_MARKER: [u8; 4] = [0xff; 4];
 
 /// A chain that was sent to an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +41,48 @@ pub(super) struct Hint {
 #[derive(Serialize, Deserialize)]
 struct SightingRecord(SocketAddr, Option<u64>, Vec<u64>);
 
+/// A part of a chain at an endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Delta {
+    pub(super) kind: DeltaKind,
+    pub(super) address: SocketAddr,
+    pub(super) incarnation: Option<Incarnation>,
+    pub(super) base: Base,
+    /// The blocks after the base.
+    pub(super) blocks: Vec<BlockHash>,
+}
+
+/// The order of the variants is part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum DeltaKind {
+    /// The endpoint was sent the chain up to the delta's last block.
+    Sighted,
+    /// The endpoint never prefilled the delta's blocks.
+    Withdrawn,
+    /// A negative acknowledgement: the sender got a delta whose base it lacks.
+    MissingBase,
+}
+
+/// The block that a delta follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Base {
+    pub(super) block: BlockHash,
+    /// The length of the chain that ends with it.
+    pub(super) depth: usize,
+}
+
+/// A delta on the wire: its kind, the depth of its base, and the hashes from the base on.
+#[derive(Serialize, Deserialize)]
+struct DeltaRecord(DeltaKind, u32, SightingRecord);
+
+/// The contents of a batch.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Received {
+    pub(super) hints: Vec<Hint>,
+    /// `None` if the sender's release has no deltas.
+    pub(super) deltas: Option<Vec<Delta>>,
+}
+
 /// Retracts a hint, because the endpoint never prefilled the prompt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Withdrawal {
@@ -36,12 +92,23 @@ pub(super) struct Withdrawal {
 }
 
 impl Withdrawal {
-    /// Encodes a batch of its own, since an older receiver drops the rest of the batch.
-    pub(super) fn batch(&self) -> Option<Bytes> {
-        let Hint { address, incarnation, chain } = &self.sighted;
-        let hashes = [0, self.cached_before.into()].into_iter().chain(hashes(chain)).collect();
-        let record = SightingRecord(*address, incarnation.map(|incarnation| incarnation.0), hashes);
-        options().serialize(&record).ok().map(Bytes::from)
+    /// Encodes the withdrawal in batches of its own, since an older receiver drops the rest of a
+    /// batch. The deepest blocks come first, because only the end of a chain can be removed.
+    pub(super) fn batches(&self) -> Vec<Bytes> {
+        let &Hint { address, incarnation, ref chain } = &self.sighted;
+        let (mut batch, cached_before) = (HintBatch::default(), self.cached_before as usize);
+        let from = cached_before.max(HINT_BLOCKS_MAX);
+        for (base, blocks) in parts(chain, from).rev() {
+            let (kind, blocks) = (DeltaKind::Withdrawn, blocks.to_vec());
+            batch.add_delta(&Delta { kind, address, incarnation, base, blocks });
+        }
+        let mut batches = batch.take();
+        if cached_before < HINT_BLOCKS_MAX {
+            let hashes = [0, self.cached_before.into()].into_iter().chain(hashes(chain)).collect();
+            let record = SightingRecord(address, incarnation.map(|it| it.0), hashes);
+            batches.extend(options().serialize(&record).ok().map(Bytes::from));
+        }
+        batches
     }
 
     /// Decodes `batch` if it is a withdrawal.
@@ -55,53 +122,136 @@ impl Withdrawal {
     }
 }
 
+/// The hints and deltas that wait to be sent.
 #[derive(Debug, Default)]
 pub(super) struct HintBatch {
-    bytes: Vec<u8>,
+    /// Earlier batches, which have reached the size limit.
+    full: Vec<Bytes>,
+    hints: Vec<u8>,
+    deltas: Vec<u8>,
 }
 
 impl HintBatch {
-    /// Adds a hint. If that would exceed the size limit, returns the earlier hints as a full batch.
+    /// Adds the sighting of a chain, without its first `omitted` blocks.
     pub(super) fn add(
         &mut self,
         address: SocketAddr,
         incarnation: Option<Incarnation>,
         chain: &[BlockHash],
-    ) -> Option<Bytes> {
-        let hashes = hashes(chain).collect();
-        let record = SightingRecord(address, incarnation.map(|incarnation| incarnation.0), hashes);
-        let before = self.bytes.len();
-        options().serialize_into(&mut self.bytes, &record).ok()?;
-        if self.bytes.len() <= BATCH_BYTES_MAX || before == 0 {
-            return None;
+        omitted: usize,
+    ) {
+        if omitted == 0 {
+            let hashes = hashes(chain).collect();
+            let record = self.encode(&SightingRecord(address, incarnation.map(|it| it.0), hashes));
+            self.hints.extend(record);
         }
-        let last = self.bytes.split_off(before);
-        Some(std::mem::replace(&mut self.bytes, last).into())
+        // A chain without new blocks has an empty delta, which refreshes it.
+        let unchanged = Base::of(chain, omitted).filter(|_| omitted == chain.len());
+        let from = if omitted == 0 { HINT_BLOCKS_MAX } else { omitted };
+        for (base, blocks) in parts(chain, from).chain(unchanged.map(|base| (base, &[][..]))) {
+            let (kind, blocks) = (DeltaKind::Sighted, blocks.to_vec());
+            self.add_delta(&Delta { kind, address, incarnation, base, blocks });
+        }
+    }
+
+    pub(super) fn add_delta(&mut self, delta: &Delta) {
+        let Ok(depth) = u32::try_from(delta.base.depth) else { return };
+        let hashes = std::iter::once(delta.base.block.get()).chain(hashes(&delta.blocks)).collect();
+        let sighted = SightingRecord(delta.address, delta.incarnation.map(|it| it.0), hashes);
+        let record = self.encode(&DeltaRecord(delta.kind, depth, sighted));
+        self.deltas.extend(record);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.full.is_empty() && self.hints.is_empty() && self.deltas.is_empty()
     }
 
-    /// Takes the buffered hints, if there are any.
-    pub(super) fn take(&mut self) -> Option<Bytes> {
-        (!self.bytes.is_empty()).then(|| std::mem::take(&mut self.bytes).into())
+    /// Takes the batches that have reached the size limit.
+    pub(super) fn take_full(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.full)
+    }
+
+    /// Takes all batches.
+    pub(super) fn take(&mut self) -> Vec<Bytes> {
+        self.seal();
+        self.take_full()
+    }
+
+    /// Encodes a record, and begins a new batch if it does not fit the current one.
+    fn encode(&mut self, record: &impl Serialize) -> Vec<u8> {
+        let record = options().serialize(record).unwrap_or_default();
+        let bytes = self.hints.len() + DELTAS_MARKER.len() + self.deltas.len();
+        if bytes + record.len() > BATCH_BYTES_MAX {
+            self.seal();
+        }
+        record
+    }
+
+    fn seal(&mut self) {
+        if !self.hints.is_empty() || !self.deltas.is_empty() {
+            let mut batch = std::mem::take(&mut self.hints);
+            batch.extend(DELTAS_MARKER);
+            batch.append(&mut self.deltas);
+            self.full.push(batch.into());
+        }
     }
 }
 
-/// Decodes the hints of a batch, up to the first malformed one.
-pub(super) fn read(batch: &[u8]) -> impl Iterator<Item = Hint> {
-    let mut rest = batch;
-    std::iter::from_fn(move || {
-        let SightingRecord(address, incarnation, hashes) =
-            options().deserialize_from(&mut rest).ok()?;
-        Some(Hint { address, incarnation: incarnation.map(Incarnation), chain: chain(&hashes)? })
+impl Base {
+    /// The last of the first `depth` blocks of `chain`.
+    fn of(chain: &[BlockHash], depth: usize) -> Option<Self> {
+        Some(Self { block: *chain.get(depth.checked_sub(1)?)?, depth })
+    }
+}
+
+/// Decodes a batch, up to its first malformed record.
+pub(super) fn read(mut batch: &[u8]) -> Received {
+    let mut hints = Vec::new();
+    loop {
+        if let Some(mut rest) = batch.strip_prefix(&DELTAS_MARKER) {
+            let deltas = std::iter::from_fn(|| read_delta(&mut rest)).collect();
+            return Received { hints, deltas: Some(deltas) };
+        }
+        let Some(hint) = read_hint(&mut batch) else { return Received { hints, deltas: None } };
+        hints.push(hint);
+    }
+}
+
+fn read_hint(rest: &mut &[u8]) -> Option<Hint> {
+    let SightingRecord(address, incarnation, hashes) = options().deserialize_from(rest).ok()?;
+    Some(Hint { address, incarnation: incarnation.map(Incarnation), chain: chain(&hashes)? })
+}
+
+fn read_delta(rest: &mut &[u8]) -> Option<Delta> {
+    let DeltaRecord(kind, depth, sighted) = options().deserialize_from(rest).ok()?;
+    let SightingRecord(address, incarnation, hashes) = sighted;
+    let (&base, hashes) = hashes.split_first()?;
+    let base = Base { block: BlockHash::new(base)?, depth: depth as usize };
+    let (incarnation, blocks) = (incarnation.map(Incarnation), chain(hashes)?);
+    (blocks.len() <= SIGHTED_BLOCKS_MAX).then_some(Delta {
+        kind,
+        address,
+        incarnation,
+        base,
+        blocks,
     })
 }
 
-/// The hashes of the longest prefix of `chain` that fits a batch. Raft delivers the rest.
+/// Splits the blocks of `chain` after the first `from` into parts that an overlay adds in one step,
+/// each with its base.
+fn parts(
+    chain: &[BlockHash],
+    from: usize,
+) -> impl DoubleEndedIterator<Item = (Base, &[BlockHash])> {
+    let parts = chain.get(from..).unwrap_or_default().chunks(SIGHTED_BLOCKS_MAX).enumerate();
+    parts.filter_map(move |(number, blocks)| {
+        Some((Base::of(chain, from + number * SIGHTED_BLOCKS_MAX)?, blocks))
+    })
+}
+
+/// The hashes of the longest prefix of `chain` that fits a hint.
 fn hashes(chain: &[BlockHash]) -> impl Iterator<Item = u64> {
-    chain.iter().take(BATCH_BYTES_MAX / size_of::<u64>() / 2).map(|block| block.get())
+    chain.iter().take(HINT_BLOCKS_MAX).map(|block| block.get())
 }
 
 fn chain(hashes: &[u64]) -> Option<Vec<BlockHash>> {
@@ -125,21 +275,20 @@ mod tests {
     #[test]
     fn hints_round_trip_in_size_limited_batches() {
         let mut pending = HintBatch::default();
-        assert_eq!(pending.take(), None);
+        assert!(pending.take().is_empty());
         let hint = |number: u16| Hint {
             address: ([10, 0, 0, 1], number).into(),
             incarnation: number.is_multiple_of(2).then_some(Incarnation(number.into())),
             chain: blocks(1..=u64::from(number)),
         };
         let sent: Vec<Hint> = (1..=400).map(hint).collect();
-        let mut batches = Vec::new();
         for Hint { address, incarnation, chain } in &sent {
-            batches.extend(pending.add(*address, *incarnation, chain));
+            pending.add(*address, *incarnation, chain, 0);
         }
-        batches.extend(pending.take());
+        let batches = pending.take();
         assert!(batches.len() > 2);
         assert!(batches.iter().all(|batch| batch.len() <= BATCH_BYTES_MAX));
-        let received: Vec<Hint> = batches.iter().flat_map(|batch| read(batch)).collect();
+        let received: Vec<Hint> = batches.iter().flat_map(|batch| read(batch).hints).collect();
         assert_eq!(received, sent);
     }
 
@@ -148,36 +297,62 @@ mod tests {
         let address = ([10, 0, 0, 1], 1).into();
         let sighted = Hint { address, incarnation: Some(Incarnation(7)), chain: blocks(1..=9) };
         let withdrawal = Withdrawal { sighted, cached_before: 3 };
-        let batch = withdrawal.batch().unwrap();
+        let batch = withdrawal.batches().remove(0);
         assert_eq!(Withdrawal::read(&batch), Some(withdrawal));
-        assert_eq!(read(&batch).count(), 0);
+        assert_eq!(read(&batch), Received::default());
         let mut pending = HintBatch::default();
-        pending.add(address, None, &blocks(1..=3));
-        assert_eq!(Withdrawal::read(&pending.take().unwrap()), None);
+        pending.add(address, None, &blocks(1..=3), 0);
+        assert_eq!(Withdrawal::read(&pending.take()[0]), None);
     }
 
     #[test]
-    fn the_longest_chain_is_truncated_to_fit_a_batch() {
+    fn the_longest_chain_is_continued_in_deltas() {
         let mut pending = HintBatch::default();
         let chain = blocks(1..=CHAIN_BLOCKS_MAX as u64);
-        let address = ([10, 0, 0, 1], 1).into();
-        assert_eq!(pending.add(address, None, &chain), None);
-        let received: Vec<Hint> = read(&pending.take().unwrap()).collect();
-        assert!(chain.starts_with(&received[0].chain) && received[0].chain.len() > 8000);
+        pending.add(([10, 0, 0, 1], 1).into(), None, &chain, 0);
+        let mut received = Vec::new();
+        for batch in pending.take() {
+            assert!(batch.len() <= BATCH_BYTES_MAX);
+            let Received { hints, deltas } = read(&batch);
+            received.extend(hints.into_iter().flat_map(|hint| hint.chain));
+            for delta in deltas.unwrap() {
+                assert_eq!(Some(delta.base), Base::of(&received, received.len()));
+                received.extend(delta.blocks);
+            }
+        }
+        assert_eq!(received, chain);
+    }
+
+    #[test]
+    fn the_previous_release_reads_all_hints_of_a_batch_and_no_delta() {
+        let (address, chain) = (([10, 0, 0, 1], 1).into(), blocks(1..=9));
+        for omitted in [[5, 9, 5], [5, 0, 0]] {
+            let mut pending = HintBatch::default();
+            for omitted in omitted {
+                pending.add(address, None, &chain, omitted);
+            }
+            let batch = pending.take().remove(0);
+            assert_eq!(Withdrawal::read(&batch), None);
+            let mut rest = &batch[..];
+            let hints: Vec<_> = std::iter::from_fn(|| read_hint(&mut rest)).collect();
+            let whole = Hint { address, incarnation: None, chain: chain.clone() };
+            assert_eq!(hints, vec![whole; if omitted[1] == 0 { 2 } else { 0 }]);
+        }
     }
 
     #[test]
     fn corrupted_batches_do_not_panic() {
         let mut random = fastrand::Rng::with_seed(7);
         let mut pending = HintBatch::default();
-        pending.add(([10, 0, 0, 1], 1).into(), None, &blocks(1..=3));
-        let good = pending.take().unwrap();
+        pending.add(([10, 0, 0, 1], 1).into(), None, &blocks(1..=3), 0);
+        pending.add(([10, 0, 0, 1], 1).into(), None, &blocks(1..=3), 1);
+        let good = pending.take().remove(0);
         for _ in 0..10_000 {
             let mut bytes = good.to_vec();
             let at = random.usize(..bytes.len());
             bytes[at] = random.u8(..);
             bytes.truncate(random.usize(..=bytes.len()));
-            assert!(read(&bytes).count() <= 3);
+            assert!(read(&bytes).hints.len() <= 3);
         }
     }
 }

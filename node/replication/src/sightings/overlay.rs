@@ -31,7 +31,8 @@ use convoy_picking::{
     settings::TOKEN_BYTES,
 };
 use convoy_prefix_index::{
-    BlockHash, HashParams, Incarnation, Parameters, SIGHTED_BLOCKS_MAX, Sighted, Stamp, Statistics,
+    BlockHash, HashParams, Incarnation, Parameters, Refusal, SIGHTED_BLOCKS_MAX, Sighted, Stamp,
+    Statistics,
 };
 use convoy_runtime::{clock, mailbox::Envelope};
 use convoy_serving::prefix::{
@@ -44,7 +45,8 @@ use smallvec::SmallVec;
 use self::index::OverlayIndex;
 use super::{
     RETRIES_MAX, ReplicatedIndex, SightingPaths,
-    hints::{self, Withdrawal},
+    delta_policy::DeltaPolicy,
+    hints::{self, Delta, DeltaKind, Received, Withdrawal},
 };
 use crate::cluster::ObservedIncarnation;
 
@@ -122,7 +124,11 @@ impl Actor for OverlayActor {
                 }
             }
             OverlayMessage::Withdrawn(withdrawn) => state.withdrawn(&withdrawn.body),
-            OverlayMessage::Hinted(hints) => state.hinted(&hints.body).await,
+            OverlayMessage::Hinted(hints) => {
+                if state.hinted(&hints.body).await {
+                    state.send_hints();
+                }
+            }
             OverlayMessage::Check => {
                 state.drain_responses(&myself).await;
                 state.check(clock::now());
@@ -150,6 +156,7 @@ struct OverlayState {
     /// The incarnations of its endpoints.
     observed: BTreeMap<SocketAddr, ObservedIncarnation>,
     hints: hints::HintBatch,
+    delta_policy: DeltaPolicy,
     /// The time of the oldest pick in `hints`.
     hints_since: Option<Instant>,
     /// The replicated index's statistics at the last check.
@@ -171,6 +178,7 @@ impl OverlayState {
             synced_view: Arc::default(),
             observed: BTreeMap::new(),
             hints: hints::HintBatch::default(),
+            delta_policy: DeltaPolicy::default(),
             hints_since: None,
             log_statistics: Statistics::default(),
             blocks_since_yield: 0,
@@ -220,47 +228,66 @@ impl OverlayState {
         if details.chains().scheme() != self.scheme.number || !self.index.knows(&details.endpoint) {
             return false;
         }
-        let Some(links) = self.paths.log.links() else { return false };
-        let address = details.endpoint.key.address;
-        let incarnation = self.incarnation(address);
-        let was_empty = self.hints.is_empty();
-        for chain in details.chains().iter() {
-            if let Some(full) = self.hints.add(address, incarnation, chain) {
-                links.hint(&full);
-            }
+        if self.paths.log.links().is_none() {
+            return false;
         }
-        if was_empty {
+        let was_empty = self.hints.is_empty();
+        self.add_hints(sighting);
+        let full = self.hints.take_full();
+        self.send(&full);
+        if was_empty && let Some(links) = self.paths.log.links() {
             links.expect_hints();
             myself.send_after(HINT_DELAY, || OverlayMessage::SendHints);
         }
         true
     }
 
+    /// Encodes a sighting that the index has, without the blocks that the peers have already.
+    fn add_hints(&mut self, sighting: &Sighting) {
+        let details = sighting.details();
+        let address = details.endpoint.key.address;
+        let incarnation = self.incarnation(address);
+        let cached_before = details.cached_before.get().into_iter().flatten();
+        for (chain, &known) in details.chains().iter().zip(cached_before) {
+            let chain = self.index.fitting(&details.endpoint, chain);
+            let omitted = self.delta_policy.omitted(chain, known as usize);
+            self.hints.add(address, incarnation, chain, omitted);
+        }
+    }
+
     fn send_hints(&mut self) {
         let waiting = self.hints.take();
-        self.send(waiting);
+        self.send(&waiting);
         if let Some(since) = self.hints_since.take() {
             self.paths.metrics.hinted(clock::now().saturating_duration_since(since));
         }
     }
 
-    fn send(&self, batch: Option<Bytes>) {
-        if let (Some(batch), Some(links)) = (batch, self.paths.log.links()) {
-            links.hint(&batch);
+    fn send(&self, batches: &[Bytes]) {
+        if let Some(links) = self.paths.log.links() {
+            for batch in batches {
+                links.hint(batch);
+            }
         }
     }
 
-    /// Applies a peer's batch of hints, or its withdrawal.
-    async fn hinted(&mut self, batch: &[u8]) {
+    /// Applies a peer's batch of hints, or its withdrawal. Returns whether it has added the report
+    /// of a missing base to the outgoing hints.
+    async fn hinted(&mut self, batch: &[u8]) -> bool {
         if let Some(Withdrawal { sighted, cached_before }) = Withdrawal::read(batch) {
             if let Some(endpoint) = self.resolve(sighted.address, sighted.incarnation) {
                 self.index.withdraw(&endpoint, &sighted.chain, cached_before);
             }
-            return;
+            return false;
         }
         let now = clock::now();
         let stamp = self.stamp(now);
-        for hints::Hint { address, incarnation, chain } in hints::read(batch) {
+        let Received { hints, deltas } = hints::read(batch);
+        if deltas.is_none() {
+            self.delta_policy.on_older_peer(now);
+        }
+        for hints::Hint { address, incarnation, chain } in hints {
+            self.delta_policy.on_hinted(0, &chain);
             if let Some(endpoint) = self.resolve(address, incarnation) {
                 if let Some(&end) = chain.last() {
                     self.paths.prefixes.last_uses.used(end, endpoint.slot, now);
@@ -268,6 +295,39 @@ impl OverlayState {
                 self.add_chain(&endpoint, &chain, stamp).await;
             }
         }
+        let mut has_report = false;
+        for delta in deltas.into_iter().flatten() {
+            if self.apply_delta(&delta, now).await == Err(Refusal::MissingBase) {
+                let report = Delta { kind: DeltaKind::MissingBase, blocks: Vec::new(), ..delta };
+                self.hints.add_delta(&report);
+                has_report = true;
+            }
+        }
+        has_report
+    }
+
+    async fn apply_delta(&mut self, delta: &Delta, now: Instant) -> Result<(), Refusal> {
+        let Some(endpoint) = self.resolve(delta.address, delta.incarnation) else { return Ok(()) };
+        let &Delta { base, ref blocks, .. } = delta;
+        self.yield_if_due(blocks.len()).await;
+        match delta.kind {
+            DeltaKind::MissingBase => self.delta_policy.on_missing(base, now),
+            DeltaKind::Withdrawn => self.index.withdraw_end(&endpoint, blocks),
+            DeltaKind::Sighted => {
+                self.delta_policy.on_hinted(base.depth, blocks);
+                let end = blocks.last().copied().unwrap_or(base.block);
+                self.paths.prefixes.last_uses.used(end, endpoint.slot, now);
+                for _ in 0..RETRIES_MAX {
+                    let outcome = self.index.extend(&endpoint, base, blocks, self.stamp(now));
+                    self.record_commands();
+                    if outcome != Err(Refusal::Shrinking) {
+                        return outcome;
+                    }
+                    self.yield_if_due(SIGHTED_BLOCKS_MAX).await;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Undoes a local sighting, and sends the withdrawal to the peers.
@@ -281,7 +341,7 @@ impl OverlayState {
             self.index.withdraw(&details.endpoint, chain, cached_before);
             let incarnation = self.incarnation(address);
             let sighted = hints::Hint { address, incarnation, chain: chain.to_vec() };
-            self.send(Withdrawal { sighted, cached_before }.batch());
+            self.send(&Withdrawal { sighted, cached_before }.batches());
         }
     }
 
@@ -352,6 +412,7 @@ impl OverlayState {
         self.record_commands();
         self.measure_turnover();
         self.paths.prefixes.latest.expire(now);
+        self.delta_policy.expire(now);
         if let Some(oldest) = now.checked_sub(SIGHTING_TTL) {
             self.index.expire(self.stamp(oldest));
         }
@@ -405,7 +466,7 @@ impl OverlayState {
         self.scheme = HashScheme { params: Arc::new(hash.clone()), number };
         self.index = empty_index(&self.paths, &self.scheme);
         (self.log, self.synced_view) = (None, Arc::default());
-        self.hints.take();
+        self.hints = hints::HintBatch::default();
         self.publish();
     }
 

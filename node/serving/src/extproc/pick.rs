@@ -106,10 +106,10 @@ pub(super) fn min_prefill_time(
         &*scratch
     });
     let tokens = prompt_tokens(request, lookup);
-    let cached = lookup
+    let uncached = lookup
         .and_then(PromptScratch::matched)
-        .and_then(|prompt| Some(prompt.matched.iter().max()?.saturating_mul(prompt.block_tokens)));
-    let work = PrefillWork::new(tokens.saturating_sub(cached.unwrap_or(0)), tokens);
+        .and_then(|prompt| Some(prompt.uncached_tokens(prompt.longest()?, tokens)));
+    let work = PrefillWork::new(uncached.unwrap_or(tokens), tokens);
     Duration::try_from_secs_f64(service.latency.load().prefill_s(work)).unwrap_or_default()
 }
 
@@ -296,7 +296,10 @@ impl<'a> PickSteps<'a> {
 fn estimate_prefill(context: &PickContext<'_>, prefiller: Candidate) -> PrefillEstimate {
     let Some(member) = context.member(prefiller) else { return PrefillEstimate::default() };
     let (work, tokens) = (context.work(prefiller), context.prompt_tokens);
-    member.endpoint.state.latency.estimate(work, tokens, &context.latency, context.now)
+    PrefillEstimate {
+        is_lower_bound: context.prompt.is_some_and(|prompt| prompt.has_unknown_tail(prefiller)),
+        ..member.endpoint.state.latency.estimate(work, tokens, &context.latency, context.now)
+    }
 }
 
 /// The token count of all prompts of `request`. `lookup` is `None` if there is no prefix index.

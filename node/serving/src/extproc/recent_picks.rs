@@ -264,8 +264,9 @@ impl PickScores<'_> {
         among: CandidateRequests,
         now: Instant,
     ) -> RequestCostReport {
-        let cached = self.prompt.map_or(0, |prompt| prompt.matched_tokens(candidate));
-        let work = PrefillWork::new(self.prompt_tokens.saturating_sub(cached), self.prompt_tokens);
+        let tokens = self.prompt_tokens;
+        let uncached = self.prompt.map_or(tokens, |it| it.uncached_tokens(candidate, tokens));
+        let work = PrefillWork::new(uncached, tokens);
         let cost = RequestCost::at(&member.endpoint, load, work, among, &self.latency, now);
         let [wait_s, prefill_s, decode_slowdown_s, delay_s, kv_pressure_s] =
             [cost.wait_s, cost.prefill_s, cost.decode_slowdown_s, cost.delay_s, cost.kv_pressure_s]

@@ -83,9 +83,12 @@ impl PromptScratch {
     /// The result of the last lookup; `None` if there was no prompt with a full block.
     pub fn matched(&self) -> Option<PromptMatch<'_>> {
         let hashes = self.chains.hashes().get(self.session_chains.len()..).unwrap_or_default();
-        (!hashes.is_empty()).then_some(PromptMatch {
-            blocks: u32::try_from(hashes.len()).unwrap_or(u32::MAX),
-            block_tokens: self.length.block_tokens(),
+        let blocks = u32::try_from(hashes.len()).unwrap_or(u32::MAX);
+        (blocks > 0).then(|| PromptMatch {
+            blocks,
+            block_tokens: self.length.tokens_in(1),
+            tokens: self.length.tokens_in(blocks),
+            is_truncated: self.length.unhashed_bytes > 0,
             matched: &self.matched,
             hashes,
         })
@@ -109,15 +112,13 @@ impl PromptLength {
         (bytes / self.bytes().max(1) as f64).min(1.0)
     }
 
-    /// The average number of tokens per block.
+    /// The tokens in `blocks` blocks of average density; at least one.
     #[expect(
         clippy::cast_possible_truncation,
-        clippy::cast_precision_loss,
         clippy::cast_sign_loss,
-        reason = "a block has fewer tokens than bytes"
+        reason = "a fraction of a token count"
     )]
-    fn block_tokens(&self) -> u32 {
-        let bytes = self.bytes().max(1) as f64;
-        (f64::from(self.tokens) / bytes * f64::from(self.block_bytes)).round().max(1.0) as u32
+    fn tokens_in(&self, blocks: u32) -> u32 {
+        (f64::from(self.tokens) * self.share(blocks)).round().max(1.0) as u32
     }
 }

@@ -46,6 +46,10 @@ const PRIOR_RATE: f64 = 0.25;
 /// traffic.
 const DECAY_BYTES: f64 = 8_388_608.0;
 
+/// A longer prompt weighs only as much as one of this length. A few huge prompts would otherwise
+/// displace all others from the fit, and yield sums that peers reject.
+const WEIGHT_BYTES_MAX: f64 = DECAY_BYTES / 16.0;
+
 /// Rates are republished when one has changed by this fraction.
 const RATE_STEP: f64 = 0.01;
 
@@ -114,9 +118,10 @@ impl TextLength {
             self.placeholder_bytes += bytes;
             return;
         }
-        // Summing in `u8`, 255 bytes at a time, lets the compiler vectorise the loop.
+        // Summing in `u8` lets the compiler vectorise the loop. A chunk is short enough not to
+        // overflow, and a multiple of the vector width, so that it leaves no scalar remainder.
         let high_bits = |bytes: &[u8]| bytes.iter().fold(0_u8, |sum, byte| sum + (byte >> 7));
-        let other = piece.chunks(255).map(|bytes| u64::from(high_bits(bytes))).sum::<u64>();
+        let other = piece.chunks(192).map(|bytes| u64::from(high_bits(bytes))).sum::<u64>();
         self.other_bytes += other;
         self.ascii_bytes += bytes - other;
     }
@@ -271,7 +276,8 @@ fn differs(before: f64, now: f64, step: f64) -> bool {
 
 impl TextSums {
     fn observe(&mut self, ascii: f64, other: f64, tokens: f64) {
-        let weight = (ascii + other).recip();
+        let bytes = ascii + other;
+        let weight = (WEIGHT_BYTES_MAX / bytes).min(1.0) / bytes;
         self.add(&Self {
             ascii_ascii: weight * ascii * ascii,
             ascii_other: weight * ascii * other,

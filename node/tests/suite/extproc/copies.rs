@@ -14,7 +14,7 @@ const MEGABYTE: usize = 1 << 20;
 
 /// What an exchange may allocate in addition to one copy of its body: its own state, the prompt's
 /// hashes, the counters of a new model, and the short remainders of chunks that span frames.
-const OVERHEAD_BYTES: usize = 128 << 10;
+const OVERHEAD_BYTES: usize = 192 << 10;
 
 /// Chunk sizes: the whole body, several frames each, the size that Envoy sends, and less than a
 /// frame.

@@ -51,8 +51,8 @@ fn a_million_messages_keep_a_bounded_number_of_pieces() {
 }
 
 #[test]
-fn the_pieces_of_a_request_fit_384_kib() {
-    assert_eq!(PIECES_MAX * size_of::<TextPiece>(), 384 * 1024);
+fn the_pieces_of_a_request_fit_1536_kib() {
+    assert_eq!(PIECES_MAX * size_of::<TextPiece>(), 1536 * 1024);
 }
 
 #[test]

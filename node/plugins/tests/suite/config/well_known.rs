@@ -30,6 +30,20 @@ fn the_newest_version_keeps_requests_from_full_endpoints() {
 }
 
 #[test]
+fn a_profile_that_is_scored_by_cost_is_filtered_only_by_a_declared_detector() {
+    let outline_of = |rest: &str| {
+        let profiles = "schedulingProfiles: [{name: default, plugins: [{pluginRef: cost-scorer}]}]";
+        let text = format!("apiVersion: {NEWEST}\nkind: EndpointPickerConfig\n{profiles}\n{rest}");
+        outline(&loaded(&text).unwrap())
+    };
+    assert_eq!(outline_of("plugins: [{type: cost-scorer}]"), "| cost-scorer*1 | max-score-picker");
+    let declared = "plugins: [{type: cost-scorer}, {type: concurrency-detector}]\n\
+                    featureGates: [flowControl]\n\
+                    flowControl: {saturationDetector: {pluginRef: concurrency-detector}}";
+    assert_eq!(outline_of(declared), "concurrency-detector | cost-scorer*1 | max-score-picker");
+}
+
+#[test]
 fn two_tiers_of_a_cache_share_one_index() {
     let text = "plugins: [{type: approx-prefix-cache-producer, name: gpu}, \
                 {type: approx-prefix-cache-producer, name: cpu, \

@@ -14,10 +14,15 @@ use convoy_picking::{
     settings::{CAPACITY_CHANGE_INTERVAL, PrefixSettings, TextSizes},
 };
 use convoy_prefix_index::{
-    BlockHash, Command, Endpoint as IndexEndpoint, EndpointSlot, Incarnation, IndexReader, Outcome,
-    Overlay, Parameters, Refusal, Sighted, Stamp,
+    BlockHash, Command, Endpoint as IndexEndpoint, EndpointSlot, Held, Incarnation, IndexReader,
+    Origin, Outcome, Overlay, Parameters, Refusal, Sequence, Sighted, Stamp,
 };
 use convoy_serving::prefix::{IndexSlot, IndexSource, PublishedIndexes};
+
+use crate::sightings::hints::Base;
+
+/// The origin of the commands for deltas. [`Overlay`] numbers its own commands under another.
+const DELTA_ORIGIN: Origin = Origin { replica: 0, start: 1 };
 
 /// The writer's side of the overlay's index. Time is passed in.
 #[derive(Debug)]
@@ -42,6 +47,7 @@ pub(super) struct OverlayIndex {
     /// may still be reclaiming its blocks.
     free: BTreeSet<EndpointSlot>,
     last_incarnation: u64,
+    last_delta: u64,
     /// Outcomes of commands since they were last taken.
     pub(super) counts: CommandCounts,
 }
@@ -88,6 +94,7 @@ impl OverlayIndex {
             retired: VecDeque::new(),
             free: BTreeSet::new(),
             last_incarnation: 0,
+            last_delta: 0,
             counts: CommandCounts::default(),
         }
     }
@@ -203,6 +210,43 @@ impl OverlayIndex {
             self.counts.count(outcome);
         }
         sighted
+    }
+
+    /// Records that `endpoint` was sent the chain that ends with `base` and then `blocks`.
+    pub(super) fn extend(
+        &mut self,
+        endpoint: &PoolEndpoint,
+        base: Base,
+        blocks: &[BlockHash],
+        stamp: Stamp,
+    ) -> Result<(), Refusal> {
+        let Some(joined) = self.joined.get(&endpoint.slot) else { return Ok(()) };
+        // Such a base cannot be stored, so asking for it would not help.
+        if base.depth > joined.capacity_blocks as usize {
+            return Ok(());
+        }
+        self.last_delta += 1;
+        let held = Held {
+            endpoint: joined.name,
+            base: Some(base.block),
+            hashes: blocks.to_vec(),
+            stamp,
+            origin: DELTA_ORIGIN,
+            sequence: Sequence(self.last_delta),
+        };
+        let Outcome::Refused(refusal) = self.apply(&Command::Held(held)) else { return Ok(()) };
+        Err(refusal)
+    }
+
+    /// Removes `blocks`, the end of a chain, from `endpoint`. The last of them may be gone already.
+    pub(super) fn withdraw_end(&mut self, endpoint: &PoolEndpoint, mut blocks: &[BlockHash]) {
+        let Some(joined) = self.joined.get(&endpoint.slot) else { return };
+        while let Some(&last) = blocks.last() {
+            let count = u32::try_from(blocks.len()).unwrap_or(u32::MAX);
+            let removed = self.overlay.withdraw(&joined.name, last, count).max(1);
+            let left = blocks.len().saturating_sub(usize::try_from(removed).unwrap_or(usize::MAX));
+            blocks = blocks.get(..left).unwrap_or_default();
+        }
     }
 
     /// The prefix of `chain` that fits the endpoint's capacity. The index would truncate the rest.

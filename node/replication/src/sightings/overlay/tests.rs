@@ -21,6 +21,8 @@ use prometheus_client::{encoding::text::encode, registry::Registry};
 use super::*;
 use crate::cluster;
 
+mod deltas;
+
 mod random;
 
 mod withdrawals;

@@ -32,6 +32,10 @@ const WAITING_MAX: usize = 32 * 1024;
 /// of [`BATCH_BYTES_MAX`].
 const PROPOSAL_BYTES_MAX: usize = BATCH_BYTES_MAX / 4;
 
+/// How often the rest of a sighting that overflows an entry is proposed. The longest request takes
+/// three entries. The limit ends one whose chains keep evicting each other.
+const CONTINUATIONS_MAX: u8 = 4;
+
 /// The queue exceeds this length only after a time without a leader. It then switches to LIFO
 /// order, since the newest prompts are the likeliest to recur.
 const LIFO_THRESHOLD: usize = 512;
@@ -70,6 +74,8 @@ struct WaitingSighting {
     send_whole_chain: bool,
     /// The number of transient rejections so far.
     retries: u8,
+    /// How often it has overflowed an entry.
+    continuations: u8,
     /// Whether to retry once all its items have been applied.
     retry: bool,
     /// When its endpoint was first found missing from the replicated index.
@@ -78,7 +84,22 @@ struct WaitingSighting {
 
 impl WaitingSighting {
     fn new(sighting: Sighting) -> Self {
-        Self { sighting, send_whole_chain: false, retries: 0, retry: false, missed_at: None }
+        Self {
+            sighting,
+            send_whole_chain: false,
+            retries: 0,
+            continuations: 0,
+            retry: false,
+            missed_at: None,
+        }
+    }
+
+    /// Arranges for the blocks that did not fit to be proposed once the others are in the index.
+    fn on_overflow(&mut self) {
+        if self.continuations < CONTINUATIONS_MAX {
+            self.continuations += 1;
+            (self.send_whole_chain, self.retry) = (false, true);
+        }
     }
 
     fn on_rejected(&mut self, refusal: Refusal) {
@@ -197,15 +218,14 @@ impl Queue {
                         deferred.push(next);
                         break;
                     }
-                    // A prompt of over a million tokens is truncated. Its prefix is the most
-                    // valuable part, and is valid without the rest.
+                    next.retry = false;
                     for item in items {
                         if batch.push(item, Stamp(0)).is_err() {
+                            next.on_overflow();
                             break;
                         }
                         self.sequence += 1;
                     }
-                    next.retry = false;
                     self.in_flight.insert(self.sequence, next);
                 }
             }

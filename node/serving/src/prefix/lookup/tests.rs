@@ -2,6 +2,7 @@
 //! `View` is a snapshot of the pool's endpoints.
 
 use convoy_formats::{Api, Scanner};
+use convoy_picking::scheduling::Candidate;
 use convoy_prefix_index::ChainBuilder;
 use convoy_runtime::clock;
 use prometheus_client::registry::Registry;
@@ -10,6 +11,7 @@ use super::*;
 use crate::{
     fixture::{SIGHTING_LIMITS as LIMITS, endpoint, parameters, prefixes, settings, view},
     prefix::chains::PROMPTS_MAX,
+    published::TextLength,
 };
 
 const BLOCK_BYTES: usize = 256;
@@ -180,4 +182,34 @@ fn waiting_sightings_are_bounded_in_number_and_memory_and_drops_are_counted() {
         let line = format!("convoy_sightings_dropped_total{{reason=\"{reason}\"}} {dropped}\n");
         assert!(metrics_text.contains(&line), "{line} is not in {metrics_text}");
     }
+}
+
+/// The uncached tokens of a turn that adds 1,000 bytes to a context of `bytes`, at the endpoint
+/// that has the context and at another.
+fn uncached_in_next_turn(prefixes: &Prefixes, bytes: usize) -> [u32; 2] {
+    let (a, b) = (endpoint("a", 0), endpoint("b", 1));
+    let pool = view(&[&a, &b]);
+    let context = look_up(prefixes, &"x".repeat(bytes).into(), &pool);
+    prefixes.sighted(&a, clock::now(), &context).unwrap();
+    let turn = look_up(prefixes, &"x".repeat(bytes + 1000).into(), &pool);
+    let (prompt, tokens) = (turn.matched().unwrap(), turn.length().tokens);
+    [0, 1].map(|position| prompt.uncached_tokens(Candidate(position), tokens))
+}
+
+#[test]
+fn only_the_new_tokens_of_a_million_token_prompt_are_uncached() {
+    let limits = SightingLimits { sightings_bytes_max: 1 << 20, ..LIMITS };
+    let prefixes = prefixes(PrefixSettings::default(), limits);
+    // A block then has 64.45 tokens. Rounding that would leave 7,000 of them uncached.
+    let text = TextLength { ascii_bytes: 4_000_000, ..TextLength::default() };
+    prefixes.token_lengths.observe("m", text, 1_007_000);
+    let [warm, cold] = uncached_in_next_turn(&prefixes, 4_000_000);
+    assert!((250..=254).contains(&warm), "{warm} tokens");
+    assert!((1_006_000..=1_008_000).contains(&cold), "{cold} tokens");
+}
+
+#[test]
+fn text_beyond_a_configured_limit_is_unknown_where_all_before_it_matches() {
+    let prefixes = prefixes(PrefixSettings { chain_blocks_max: Some(4), ..settings() }, LIMITS);
+    assert_eq!(uncached_in_next_turn(&prefixes, 7000), [0, 2000]);
 }

@@ -123,3 +123,19 @@ fn replicas_share_their_sums_and_ignore_invalid_ones() {
     other.retain_replicas(|_| false);
     check(&other, "m", chinese(), 600.0);
 }
+
+#[test]
+fn huge_prompts_neither_displace_the_others_nor_invalidate_the_gossip() {
+    let (one, other) = (TokenLengths::default(), TokenLengths::default());
+    let ascii = |ascii_bytes| TextLength { ascii_bytes, ..TextLength::default() };
+    for _ in 0..80 {
+        one.observe("m", ascii(100_000), 25_000);
+    }
+    one.observe("m", ascii(16_000_000), 5_000_000);
+    check(&one, "m", ascii(100_000), 25_000.0);
+    for _ in 0..100 {
+        one.observe("m", ascii(40_000_000), 20_000_000);
+    }
+    other.receive(7, one.to_gossip());
+    check(&other, "m", ascii(100_000), 50_000.0);
+}

@@ -81,11 +81,11 @@ async fn a_peers_withdrawal_undoes_its_hint() {
     let chain: Vec<BlockHash> = query.chains().hashes().to_vec();
     let address = a.key.address;
     let mut hints = hints::HintBatch::default();
-    hints.add(address, None, &chain);
-    state.hinted(&hints.take().unwrap()).await;
+    hints.add(address, None, &chain, 0);
+    state.hinted(&hints.take()[0]).await;
     assert_eq!(fixture.matched(&prompt("abcd")), [4]);
     let withdrawal =
         Withdrawal { sighted: hints::Hint { address, incarnation: None, chain }, cached_before: 1 };
-    state.hinted(&withdrawal.batch().unwrap()).await;
+    state.hinted(&withdrawal.batches()[0]).await;
     assert_eq!(fixture.matched(&prompt("abcd")), [1]);
 }

@@ -256,21 +256,54 @@ fn a_chain_whose_base_was_evicted_is_proposed_again_as_a_whole() {
     assert!(fixture.queue.is_empty());
 }
 
+/// Proposes until nothing waits. Returns the size of each entry in bytes.
+fn entry_sizes(fixture: &mut Fixture) -> Vec<usize> {
+    let mut sizes = Vec::new();
+    while !fixture.queue.is_empty() {
+        let batch = Batch { items: fixture.next().1, ..Batch::default() };
+        sizes.push(batch.encode().unwrap().len());
+        fixture.write(batch.items);
+        assert!(sizes.len() < 10, "the proposals do not end");
+    }
+    sizes
+}
+
 #[test]
-fn a_request_larger_than_an_entry_is_proposed_as_far_as_it_fits() {
+fn a_request_larger_than_an_entry_is_continued_in_later_ones() {
     let mut fixture = Fixture::with_capacity(1, 100_000);
     let prompts: Vec<Vec<u64>> =
         (1..=20).map(|prompt| (1..=3000).map(|block| prompt * 10_000 + block).collect()).collect();
     fixture.sight(0, &[7]);
     fixture.sight_all(0, &prompts);
     assert_eq!(fixture.propose(), ["0 [7]"], "the other has an entry of its own");
-    let (_, items) = fixture.next();
-    let batch = Batch { items, ..Batch::default() };
-    batch.encode().unwrap();
-    fixture.apply(batch.items);
-    let cached = [&[7][..], &prompts[0], &prompts[19]].map(|hashes| fixture.cached(0, hashes));
-    assert_eq!(cached, [1, 3000, 0]);
-    assert!(fixture.queue.is_empty());
+    assert_eq!(entry_sizes(&mut fixture).len(), 2);
+    assert!(prompts.iter().all(|hashes| fixture.cached(0, hashes) == 3000));
+}
+
+#[test]
+fn a_request_that_fits_neither_an_entry_nor_the_cache_is_given_up() {
+    let mut fixture = Fixture::with_capacity(1, 3000);
+    let prompts: Vec<Vec<u64>> =
+        (1..=20).map(|prompt| (1..=3000).map(|block| prompt * 10_000 + block).collect()).collect();
+    fixture.sight_all(0, &prompts);
+    assert_eq!(entry_sizes(&mut fixture).len(), usize::from(CONTINUATIONS_MAX) + 1);
+}
+
+#[test]
+fn millions_of_tokens_are_replicated_whole_and_later_turns_as_deltas() {
+    // A million tokens, and four million.
+    for first_turn in [15_625, 65_000] {
+        let mut fixture = Fixture::with_capacity(1, 100_000);
+        for turn in 0..3 {
+            let blocks: u32 = first_turn + 10 * turn;
+            let chain: Vec<u64> = (1..=blocks.into()).collect();
+            fixture.sight(0, &chain);
+            let bytes: usize = entry_sizes(&mut fixture).iter().sum();
+            assert_eq!(fixture.cached(0, &chain), blocks);
+            let new_blocks = if turn == 0 { chain.len() } else { 10 };
+            assert!(bytes < 8 * new_blocks + 2048, "{bytes} bytes for {new_blocks} blocks");
+        }
+    }
 }
 
 #[test]
