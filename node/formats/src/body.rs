@@ -32,8 +32,10 @@ impl<'a> ChunkReader<'a> {
         span: BodySpan,
         mut sink: impl FnMut(&'a [u8]) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        if span.start < self.chunk_start {
-            (self.index, self.chunk_start) = (0, 0);
+        // A message's role may follow its content. Starting over each time would be quadratic.
+        while span.start < self.chunk_start {
+            self.index -= 1;
+            self.chunk_start -= self.chunks.get(self.index).map_or(0, Bytes::len) as u64;
         }
         while let Some(chunk) = self.chunks.get(self.index) {
             let end = self.chunk_start + chunk.len() as u64;

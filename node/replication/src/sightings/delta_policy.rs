@@ -18,8 +18,8 @@ use super::hints::Base;
 /// A delta must save 2 KiB. Less is not worth depending on an earlier hint.
 const OMITTED_BLOCKS_MIN: usize = 256;
 
-/// The most missing bases. Further reports are ignored, and are repeated at the next delta. Dropping
-/// the oldest instead could drop every one before its conversation's next turn.
+/// The most missing bases. Further reports are ignored, and are repeated at the next delta.
+/// Dropping the oldest instead could drop every one before its conversation's next turn.
 const MISSING_MAX: usize = 1024;
 
 /// How long a report is remembered: longer than most pauses between two turns.

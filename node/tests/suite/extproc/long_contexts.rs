@@ -21,11 +21,11 @@ async fn turn(picker: &Picker, blocks: u32) -> String {
         stream.send(request_body(body.split_to(1 << 16), MORE));
     }
     stream.send(request_body(body, END));
-    let picked = replies::destination(&stream.reply().await).unwrap().to_owned();
+    let destination = replies::destination(&stream.reply().await).unwrap().to_owned();
     while !replies::chunk(&stream.reply().await).unwrap().end_of_stream {}
     stream.send(response_headers(&[OK], END));
     stream.drain().await;
-    picked
+    destination
 }
 
 #[tokio::test]
