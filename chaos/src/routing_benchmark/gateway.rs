@@ -246,7 +246,7 @@ impl Gateway {
         mut request: InFlight,
         replies: &[ProcessingResponse],
     ) -> io::Result<()> {
-        if let Some(verdict) = request.stream.as_mut().and_then(|(_, it)| it.take_verdict()) {
+        if let Some(verdict) = request.stream.as_mut().and_then(|(_, it)| it.next_verdict()) {
             self.awaited_verdicts.push(Box::pin(async move { (id, verdict.await) }));
             self.requests.insert(id, request);
             self.events.push((id, Event::Queued));

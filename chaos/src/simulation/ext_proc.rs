@@ -4,6 +4,8 @@
 //! An `Exchange` is the replica's state machine for one stream, and a `ThreadContext` is the state
 //! of a serving thread, with its outbox of replies.
 
+use std::sync::Arc;
+
 use convoy_fake_envoy::replies;
 use convoy_http2::StreamId;
 use convoy_proto::ext_proc::{ProcessingRequest, ProcessingResponse};
@@ -13,15 +15,18 @@ use convoy_serving::{
     queue::{QueueVerdict, ReplyAddress},
 };
 use prost::Message as _;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 /// The replica's replies, or the error with which it ended the stream.
 pub(crate) type Replies = Result<Vec<ProcessingResponse>, String>;
 
+/// Shared, so that a verdict can be awaited without borrowing the stream.
+type VerdictChannel = Arc<Mutex<mpsc::UnboundedReceiver<(StreamId, QueueVerdict)>>>;
+
 pub(crate) struct SimulatedStream {
     exchange: Exchange,
-    /// Receives the queue's verdict while flow control holds the request.
-    verdict: Option<mpsc::UnboundedReceiver<(StreamId, QueueVerdict)>>,
+    /// Receives the verdicts while the request waits in the picker.
+    verdicts: Option<VerdictChannel>,
     /// How many of the replies to one message are decoded.
     replies_max: usize,
 }
@@ -30,7 +35,7 @@ impl SimulatedStream {
     pub(crate) fn open(context: &ThreadContext) -> Self {
         Self {
             exchange: Exchange::open(context, clock::now()),
-            verdict: None,
+            verdicts: None,
             replies_max: usize::MAX,
         }
     }
@@ -57,41 +62,51 @@ impl SimulatedStream {
         if flow != Flow::Enqueue || !replies.is_empty() {
             return Ok(replies);
         }
-        let (connection, verdict) = mpsc::unbounded_channel();
-        let address = ReplyAddress { connection, stream: StreamId::default() };
-        self.exchange.enqueue(address, context, clock::now());
-        self.verdict = self.exchange.is_queued().then_some(verdict);
+        self.enqueue(context);
         self.take_replies(context)
     }
 
     pub(crate) fn is_queued(&self) -> bool {
-        self.verdict.is_some()
+        self.exchange.is_queued()
     }
 
-    /// Returns the replies to a queued request once it has been dispatched or rejected.
+    /// Returns the replies to a queued request once it has been picked for or rejected.
     pub(crate) fn poll_queue(&mut self, context: &mut ThreadContext) -> Option<Replies> {
-        let (_, verdict) = self.verdict.as_mut()?.try_recv().ok()?;
-        Some(self.on_verdict(verdict, context))
+        let (_, verdict) = self.verdicts.as_ref()?.try_lock().ok()?.try_recv().ok()?;
+        let replies = self.on_verdict(verdict, context);
+        (replies.is_err() || !self.is_queued()).then_some(replies)
     }
 
-    /// If the request is queued, returns its future verdict, for [`Self::on_verdict`]. This is the
+    /// If the request is queued, returns its next verdict, for [`Self::on_verdict`]. This is the
     /// alternative to polling.
-    pub(crate) fn take_verdict(
-        &mut self,
+    pub(crate) fn next_verdict(
+        &self,
     ) -> Option<impl Future<Output = Option<QueueVerdict>> + use<>> {
-        let mut channel = self.verdict.take()?;
-        Some(async move { Some(channel.recv().await?.1) })
+        if !self.is_queued() {
+            return None;
+        }
+        let channel = Arc::clone(self.verdicts.as_ref()?);
+        Some(async move { Some(channel.lock().await.recv().await?.1) })
     }
 
-    /// Returns the replies to a request that has left the queue.
+    /// Returns the replies that follow from `verdict`. There are none if the request waits on.
     pub(crate) fn on_verdict(
         &mut self,
         verdict: QueueVerdict,
         context: &mut ThreadContext,
     ) -> Replies {
-        self.verdict = None;
         let flow = self.exchange.on_verdict(verdict, context, clock::now());
-        flow.map_err(|error| error.to_string()).and_then(|_| self.take_replies(context))
+        if flow.map_err(|error| error.to_string())? == Flow::Enqueue {
+            self.enqueue(context);
+        }
+        self.take_replies(context)
+    }
+
+    fn enqueue(&mut self, context: &mut ThreadContext) {
+        let (connection, verdicts) = mpsc::unbounded_channel();
+        let address = ReplyAddress { connection, stream: StreamId::default() };
+        self.exchange.enqueue(address, context, clock::now());
+        self.verdicts = Some(Arc::new(Mutex::new(verdicts)));
     }
 
     pub(crate) fn close(self, context: &ThreadContext) {

@@ -11,7 +11,7 @@
 //!                                      PeerRows
 //! ```
 //!
-//! A *row* is one replica's values of one *concept* (load, latency, cache, breaker or LoRA use) for
+//! A *row* is one replica's values of one *concept* (such as the load or the circuit breaker) for
 //! one endpoint, and a *frame* is one gossip message. Each concept implements the trait `Gossiped`,
 //! and maps its row to the columns of a protobuf message with `wire_row!`. Change tracking, full
 //! state, validation and the bookkeeping per peer are generic. `convoy_replication::gossip` carries
@@ -45,6 +45,7 @@ use crate::{
     gossiped::{Gossiped, WireRow as _},
     latency::LatencyGossip,
     load::{InFlightCounter, LoadGossip},
+    working_set::ReuseGossip,
 };
 
 /// Generates the types and methods that apply each [`Gossiped`] operation to every concept.
@@ -158,6 +159,7 @@ gossiped! {
     cache { cache: CacheGossip }
     breaker { breaker: BreakerGossip }
     lora { lora: LoraGossip }
+    reuse { reuse: ReuseGossip }
 }
 
 /// One concept's counters for one endpoint, as received from a peer.

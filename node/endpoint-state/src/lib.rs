@@ -1,6 +1,6 @@
-//! What a replica knows about one endpoint: its load, circuit breaker, latency model and cache
-//! statistics. Each module holds one concept's state, rules and wire form, and [`gossip`] shares
-//! the counters between replicas.
+//! What a replica knows about one endpoint: its load, circuit breaker, latency model, cache
+//! statistics and working set. Each module holds one concept's state, rules and wire form, and
+//! [`gossip`] shares the counters between replicas.
 //!
 //! All state is atomic, so the request path reads and writes it without a lock. Time and random
 //! numbers are arguments.
@@ -11,6 +11,7 @@
 //! |---|---|
 //! | start and end | [`LoadCounters::request_started`], `response_started`, `request_finished` |
 //! | the timing of tokens | [`latency::RequestTracker`] |
+//! | the prompt's use of the KV cache | [`working_set::LeaseTracker`] |
 //! | success or failure | [`CircuitBreaker::record`] |
 //! | cached tokens in the usage | [`CacheStats::record_hits`] |
 //! | totals for operators | [`ResponseStats::add`] |
@@ -24,10 +25,11 @@ pub mod hash;
 pub mod latency;
 pub mod load;
 pub mod responses;
+pub mod working_set;
 
 use self::{
     cache::CacheStats, circuit_breaker::CircuitBreaker, latency::LatencyModel, load::LoadCounters,
-    responses::ResponseStats,
+    responses::ResponseStats, working_set::WorkingSet,
 };
 
 /// The state of one incarnation of an endpoint. It is shared through an `Arc`, so it survives a
@@ -38,6 +40,7 @@ pub struct EndpointState {
     pub breaker: CircuitBreaker,
     pub latency: LatencyModel,
     pub cache: CacheStats,
+    pub working_set: WorkingSet,
     pub responses: ResponseStats,
 }
 

@@ -30,6 +30,7 @@ use convoy_serving::{
     published::PublishedView,
     queue::{AdmissionQueue, QueueConfig},
     rate_limit::RateLimiter,
+    working_sets::PoolWorkingSets,
 };
 use convoy_supervision::{ChildSpec, RestartPolicy};
 use prometheus_client::registry::Registry;
@@ -314,6 +315,7 @@ impl PoolFactory {
         let (process, view) = (Arc::clone(&self.process), self.view.clone());
         let mut service =
             PoolService::new(name, process, view, validated, self.options, &mut metrics);
+        service.working_sets = PoolWorkingSets::new(self.start);
         if one_of_several {
             service.view = self.view.for_pool();
             service.streams = StreamMetrics::register_for_pool(&mut metrics);

@@ -1,15 +1,15 @@
-//! The worker that periodically fits each pool's latency model.
+//! The worker that periodically fits each pool's latency model, and updates its working sets.
 //!
 //! It publishes each pool's coefficients, and each engine's slowdown factor and batch slots. After
 //! a restart it starts from the prior, which the next responses correct. The slowdown factor
 //! compares an engine with the pool's median, and batch slots are the requests that it can run at
-//! once.
+//! once. Updating the working sets also releases the held requests for which there is room.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use convoy_picking::endpoints::LatencyEstimator;
 use convoy_runtime::clock;
-use convoy_serving::pools::PublishedPools;
+use convoy_serving::{pools::PublishedPools, working_sets::PoolWorkingSets};
 use convoy_supervision::{ChildSpec, RestartPolicy};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -23,20 +23,26 @@ pub(crate) fn latency_estimator(pools: PublishedPools) -> ChildSpec {
 
 async fn run(pools: PublishedPools) {
     let (mut estimators, mut ticks) =
-        (BTreeMap::<String, LatencyEstimator>::new(), interval(FIT_INTERVAL));
+        (BTreeMap::<String, (LatencyEstimator, PoolWorkingSets)>::new(), interval(FIT_INTERVAL));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let mut previous = std::mem::take(&mut estimators);
         for pool in pools.load().served().iter().map(|pool| &pool.service) {
-            let (name, mut estimator) = previous
-                .remove_entry(&pool.name)
-                .unwrap_or_else(|| (pool.name.clone(), LatencyEstimator::default()));
+            let (name, mut estimator) = match previous.remove_entry(&pool.name) {
+                Some((name, (estimator, _))) => (name, estimator),
+                None => (pool.name.clone(), LatencyEstimator::default()),
+            };
             let current = estimator.update(pool.view.load().observed(), clock::now());
             if current != pool.latency.load() {
                 pool.latency.store(current);
             }
-            estimators.insert(name, estimator);
+            pool.update_working_sets(clock::now());
+            estimators.insert(name, (estimator, pool.working_sets.clone()));
+        }
+        // Nothing would release the held requests of a pool that is gone.
+        for (_, working_sets) in previous.into_values() {
+            working_sets.reject_all(clock::now());
         }
     }
 }

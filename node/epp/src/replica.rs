@@ -291,10 +291,11 @@ impl RunningReplica {
             StopStep::Drain | StopStep::End => {}
             StopStep::GoAway => self.server.go_away(),
             StopStep::Leave => {
-                for queue in
-                    self.pools.load().served().iter().filter_map(|pool| pool.service.queue.as_ref())
-                {
-                    queue.close();
+                for pool in self.pools.load().served() {
+                    pool.service.working_sets.close();
+                    if let Some(queue) = &pool.service.queue {
+                        queue.close();
+                    }
                 }
                 self.server.go_away();
                 self.server.close_streams();

@@ -116,12 +116,13 @@ pub struct Overrides {
     pub cache_info: Option<Option<MetricSpec>>,
 }
 
-/// The default configuration. Everything but the scorer follows from the defaults of the keys.
+/// The default configuration. Everything but these plugins follows from the defaults of the keys.
 const BUILT_IN: &str = "
 apiVersion: llm-d.ai/v1alpha1
 kind: EndpointPickerConfig
 plugins:
 - type: cost-scorer
+- type: working-set-admission
 schedulingProfiles:
 - name: default
   plugins:

@@ -20,6 +20,10 @@ pub use convoy_endpoint_state::{
         InFlightCounter, InFlightRequests, Load, LoraAdapters, ProjectedLoad, Sample, TOKENS_MIN,
     },
     responses::{ResponseStat, ResponseStats, TTFT_BUCKETS},
+    working_set::{
+        EarlierTurn, Fingerprint, LeaseRequest, LeaseTracker, WorkingSet, WorkingSetEstimator,
+        WorkingSetModel,
+    },
 };
 pub use records::{PoolChange, PoolRecords, ScrapedLoad, restarts_seen};
 pub use roster::{Roster, RosterChange};

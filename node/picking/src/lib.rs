@@ -13,3 +13,4 @@ pub mod rendezvous;
 pub mod scheduling;
 pub mod selector;
 pub mod settings;
+pub mod working_set_admission;

@@ -19,6 +19,7 @@ use crate::{
         HandlerSettings, MetricsExtractor, MetricsSource, Parser, PrefixProducer, SessionLocation,
         SessionSettings, TenantSettings, TopologyLabels, UsageReport,
     },
+    working_set_admission::AdmissionSettings,
 };
 
 /// A type of plugin, as configurations name it, and its constructor.
@@ -115,6 +116,8 @@ pub enum PluginRole {
     /// Takes the highest saturation of other detectors.
     MaxDetector(MaxDetectorSettings),
     Admitter(Arc<dyn Admitter>),
+    /// Holds new conversations while the KV caches thrash.
+    WorkingSetAdmission(AdmissionSettings),
     /// Reads the prefix index. It may name the producer of the matches.
     PrefixReader(Option<String>),
     PrefixProducer(PrefixProducer),

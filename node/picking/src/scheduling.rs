@@ -4,6 +4,7 @@ pub mod tie_break;
 
 mod candidates;
 mod cost;
+mod eviction;
 mod plugin;
 mod profile;
 mod scheduler;

@@ -1,4 +1,4 @@
-//! Admission control: saturation detectors, load shedding and per-tenant rate limits.
+//! Admission control: saturation detectors, load shedding, rate limits and working sets.
 
 use convoy_picking::registry::{Build, PluginType};
 
@@ -10,6 +10,8 @@ pub(super) const PLUGINS: &[PluginType] = &[
     ("probabilistic-admitter", Build::Read(probabilistic_admitter::build)),
     ("latency-slo-admitter", Build::Ignoring(latency_slo_admitter::build)),
     ("tenant-limiter", Build::Read(tenant_limiter::build)),
+    ("working-set-admission", Build::Read(working_set_admission::build)),
+    ("thunder-agent", Build::Ignoring(working_set_admission::thunder_agent)),
 ];
 
 mod concurrency_detector;
@@ -19,3 +21,4 @@ mod probabilistic_admitter;
 mod reading_detector;
 mod tenant_limiter;
 mod utilization_detector;
+mod working_set_admission;

@@ -25,7 +25,7 @@ pub(super) const PLUGINS: &[PluginType] = &[
 
 mod active_request_scorer;
 mod context_length_aware;
-mod cost_scorer;
+pub(crate) mod cost_scorer;
 mod first_token_scorer;
 mod header_label_affinity_scorer;
 mod kv_cache_utilization_scorer;

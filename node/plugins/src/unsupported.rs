@@ -16,7 +16,6 @@ pub(super) const TYPES: &[(&str, &str)] = &[
     ("p2p-source-producer", "remove it: the prefix index sends requests to the cache instead"),
     ("selective-kv-policy", "remove it, and set the engines' own policy"),
     ("session-state-producer", "use agent-identity and session-affinity-scorer"),
-    ("thunder-agent", "use session-affinity-scorer"),
     ("outlen-bucket", "remove it: output length is not predicted"),
     ("topology-stamp-handler", "remove it"),
     ("multicluster-approx-prefix-cache-producer", CLUSTERS),

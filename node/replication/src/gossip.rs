@@ -29,6 +29,7 @@ mod endpoints;
 
 mod peer;
 
+mod admission;
 mod assignment;
 
 mod frame;

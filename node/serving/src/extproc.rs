@@ -7,6 +7,7 @@ mod body_mode;
 mod cache_prediction;
 mod calling_gateway;
 mod chunks;
+mod conversation;
 mod exchange;
 mod incoming_request;
 mod model_rename;

@@ -16,3 +16,4 @@ pub mod server;
 pub mod spans;
 mod throttle;
 pub mod watchdog;
+pub mod working_sets;

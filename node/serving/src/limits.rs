@@ -101,6 +101,12 @@ impl ResourceLimiter {
         self.pools.store(pools as u64, Ordering::Relaxed);
     }
 
+    /// The limit on the bodies that one pool holds for lack of room in its working sets. They wait
+    /// for minutes, and must leave memory for the conversations that are running.
+    pub(crate) fn held_bytes_max(&self) -> u64 {
+        self.limits.bodies_bytes_max / 3
+    }
+
     /// Whether a total usage of `all` is allowed for a pool that itself uses `own`.
     fn fits(&self, all: u64, own: Option<u64>, max: u64) -> bool {
         let is_reserved = |own| {

@@ -86,6 +86,20 @@ pub struct PickStats {
     /// The requests that were queued ahead of it. `None` if it was not queued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued_behind: Option<QueuedBehind>,
+    /// `None` unless admission by working set held the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<HeldStats>,
+}
+
+/// How a request waited for room in the working sets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HeldStats {
+    pub waited_ms: u64,
+    /// The time since the same prompt was first held, which includes earlier tries of the client.
+    pub total_ms: u64,
+    /// The requests that all replicas held when this one came.
+    pub behind: u64,
 }
 
 /// Why a request's prompt was not parsed.
@@ -119,6 +133,9 @@ pub struct CandidateReport {
     pub running: Option<u32>,
     pub kv_used: Option<f32>,
     pub in_flight: u32,
+    /// The endpoint's working set over its capacity. `None` if it does not report its cache size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub working_set: Option<f32>,
     /// The routing cost of this endpoint. `None` if no scorer uses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<RequestCostReport>,
@@ -141,4 +158,6 @@ pub struct RequestCostReport {
     /// The penalty for KV cache utilization.
     #[serde(rename = "full_s")]
     pub kv_pressure_s: f32,
+    /// The prefill that other conversations must repeat, because the request evicts their context.
+    pub eviction_s: f32,
 }

@@ -128,6 +128,7 @@ fn candidate(
         running: considered.running_requests,
         kv_used: considered.kv_used_ratio,
         in_flight: considered.in_flight_requests,
+        working_set: considered.working_set,
         cost: considered.cost,
     }
 }
@@ -201,6 +202,7 @@ fn why_cheaper(picked: &CandidateReport, next: &CandidateReport) -> Option<Strin
         ),
         (other.delay_s - own.delay_s, "fewer requests are delayed there"),
         (other.kv_pressure_s - own.kv_pressure_s, "fewer prompt tokens are in flight there"),
+        (other.eviction_s - own.eviction_s, "it evicts less of other conversations"),
     ];
     let saved_s: f32 = savings.iter().map(|(saved_s, _)| saved_s).sum();
     let (_, reason) = savings.into_iter().max_by(|(a, _), (b, _)| a.total_cmp(b))?;
@@ -237,6 +239,7 @@ mod tests {
             waiting: None,
             running: None,
             kv_used: None,
+            working_set: None,
             in_flight: 0,
             cost: None,
         };
@@ -263,6 +266,7 @@ mod tests {
                 waiting: None,
                 running: Some(0),
                 kv_used: None,
+                working_set: None,
                 in_flight: 0,
                 cost: Some(RequestCostReport {
                     wait_s,
@@ -270,6 +274,7 @@ mod tests {
                     decode_slowdown_s,
                     delay_s,
                     kv_pressure_s,
+                    eviction_s: 0.0,
                 }),
             }
         };

@@ -26,6 +26,14 @@ pub struct Load {
     pub is_asleep: bool,
 }
 
+impl Load {
+    /// The size of the KV cache in tokens, if the engine reports it.
+    pub fn cache_tokens(&self) -> Option<f64> {
+        let (blocks, tokens) = self.cache_blocks.zip(self.cache_block_tokens)?;
+        Some(f64::from(blocks) * f64::from(tokens)).filter(|&capacity| capacity > 0.0)
+    }
+}
+
 /// The LoRA adapters that have open requests at an engine, or that had the last ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoraAdapters {
@@ -136,8 +144,7 @@ impl<'a> ProjectedLoad<'a> {
 
     /// The size of the cache in tokens, if the engine reports it.
     pub fn cache_tokens(&self) -> Option<f64> {
-        let (blocks, tokens) = self.sampled.cache_blocks.zip(self.sampled.cache_block_tokens)?;
-        Some(f64::from(blocks) * f64::from(tokens)).filter(|&capacity| capacity > 0.0)
+        self.sampled.cache_tokens()
     }
 
     pub fn lora(&self) -> Option<&'a Arc<LoraAdapters>> {

@@ -3,8 +3,7 @@
 //! request would add to the pool; `convoy_proto::admin::RequestCostReport` defines its terms.
 
 use convoy_proto::admin::{
-    CandidateReport, PickReport, PicksReport, QueuedBehind, RequestCostReport, ScorerReport,
-    UnparsedPrompt,
+    CandidateReport, PickReport, PicksReport, QueuedBehind, ScorerReport, UnparsedPrompt,
 };
 
 use super::table::{TextTable, duration, line, or_dash, percent};
@@ -159,13 +158,22 @@ fn costs(all: &[CandidateReport]) -> TextTable {
         "DECODE SLOWDOWN",
         "LATER ARRIVALS",
         "KV PRESSURE",
+        "EVICTION",
     ]);
     for candidate in all {
-        let RequestCostReport { wait_s, prefill_s, decode_slowdown_s, delay_s, kv_pressure_s } =
-            candidate.cost.unwrap_or_default();
-        let total = wait_s + prefill_s + decode_slowdown_s + delay_s + kv_pressure_s;
-        let seconds = [total, wait_s, prefill_s, decode_slowdown_s, delay_s, kv_pressure_s]
-            .map(|seconds| format!("{seconds:.3}"));
+        let cost = candidate.cost.unwrap_or_default();
+        let terms = [
+            cost.wait_s,
+            cost.prefill_s,
+            cost.decode_slowdown_s,
+            cost.delay_s,
+            cost.kv_pressure_s,
+            cost.eviction_s,
+        ];
+        let seconds = [terms.iter().sum()]
+            .into_iter()
+            .chain(terms)
+            .map(|seconds: f32| format!("{seconds:.3}"));
         table.row([candidate.endpoint.to_string()].into_iter().chain(seconds));
     }
     table
@@ -182,6 +190,8 @@ fn matched(pick: &PickReport) -> String {
 
 #[cfg(test)]
 mod tests {
+    use convoy_proto::admin::RequestCostReport;
+
     use super::*;
 
     fn candidate(endpoint: &str, cost: Option<RequestCostReport>) -> CandidateReport {
@@ -193,6 +203,7 @@ mod tests {
             waiting: None,
             running: None,
             kv_used: None,
+            working_set: None,
             in_flight: 0,
             cost,
         }
@@ -212,12 +223,13 @@ mod tests {
             decode_slowdown_s: 0.125,
             delay_s: 1.0,
             kv_pressure_s: 2.0,
+            eviction_s: 4.0,
         };
         let text = text_of(&[candidate("10.0.0.1:8000", Some(cost))]);
         let (_, table) = text.split_once("routing cost in seconds:\n").unwrap();
         let expected = [
-            "CANDIDATE       COST  BACKLOG  PREFILL  DECODE SLOWDOWN  LATER ARRIVALS  KV PRESSURE",
-            "10.0.0.1:8000  3.875    0.500    0.250            0.125           1.000        2.000",
+            "CANDIDATE       COST  BACKLOG  PREFILL  DECODE SLOWDOWN  LATER ARRIVALS  KV PRESSURE  EVICTION",
+            "10.0.0.1:8000  7.875    0.500    0.250            0.125           1.000        2.000     4.000",
         ];
         assert_eq!(table.lines().collect::<Vec<_>>(), expected);
     }

@@ -20,6 +20,7 @@ use crate::{
     registry::Registry,
     role_of,
     scheduling::{Filter, Named},
+    working_set_admission::AdmissionSettings,
 };
 
 /// A load stays valid for this many scrape intervals, so that one scrape may fail.
@@ -169,6 +170,25 @@ fn parts(
         Ok(DetectorPart { detector, stages: settings.stages.get(name).cloned() })
     };
     settings.detectors.iter().enumerate().map(part).collect()
+}
+
+/// The settings of admission by working set, if a plugin asks for it. `has_stages` is true if
+/// serving is disaggregated.
+pub(super) fn by_working_set(
+    has_stages: bool,
+    declared: &DeclaredPlugins<'_>,
+    notices: &mut Vec<String>,
+) -> Result<Option<AdmissionSettings>, InvalidConfig> {
+    let found = declared.only(kind!(WorkingSetAdmission), "working-set-admission")?;
+    let Some((&settings, plugin)) = found else { return Ok(None) };
+    if has_stages {
+        notices.push(format!(
+            "{}: {} holds no requests while prefill and decode are disaggregated",
+            plugin.at, plugin.name
+        ));
+        return Ok(None);
+    }
+    Ok(Some(settings))
 }
 
 /// Builds the rules. `has_stages` is true if serving is disaggregated.

@@ -28,6 +28,7 @@ use crate::{
         KUBERNETES_TOPOLOGY, MetricsSource, Parser, SessionBinding, TenantSettings, TopologyLabels,
         UsageReport,
     },
+    working_set_admission::AdmissionSettings,
 };
 
 /// A valid configuration.
@@ -46,6 +47,8 @@ pub struct ValidConfig {
     /// The parsers in order of precedence. A request whose path none accepts is rejected.
     pub parsers: Vec<Parser>,
     pub admission: AdmissionRules,
+    /// `None` if no plugin asks for admission by working set.
+    pub working_set_admission: Option<AdmissionSettings>,
     /// The settings of the request queue; `None` without flow control.
     pub flow_control: Option<FlowSettings>,
     /// The tenants' rate limits, if there are any.
@@ -133,6 +136,7 @@ pub(super) fn check(
         models: data_layer::models(&declared, &mut notices),
         parsers: parsers(raw, &declared, plugins)?,
         admission: admission::check(saturation, has_stages, &declared),
+        working_set_admission: admission::by_working_set(has_stages, &declared, &mut notices)?,
         flow_control: has_flow_control.then_some(flow_settings),
         tenants: tenant_limiter()?.map(|(limits, _)| limits.clone()),
         models_of_all_pools: roles()

@@ -133,7 +133,10 @@ fn add(
     let Reference { name, at } = &step.plugin;
     let plugin = declared.resolve(&step.plugin)?;
     if !runs_in_profile(&plugin.plugin) {
-        notices.push(format!("{at}: plugin {name} has no effect in a profile"));
+        // Admission by working set applies to all profiles, whether or not they list it.
+        if role_of!(plugin.plugin, WorkingSetAdmission).is_none() {
+            notices.push(format!("{at}: plugin {name} has no effect in a profile"));
+        }
         return Ok(());
     }
     let weight = match &step.weight {

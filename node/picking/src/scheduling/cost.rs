@@ -1,8 +1,8 @@
 //! Routing cost: the seconds of waiting that a request adds to the pool if it goes to an endpoint.
 //!
 //! ```text
-//! cost = (W + P) + s·X + (B - 1)·X + λ·S·(W + S/2) + Q + 0.05·B·N + 1.5·K/C
-//!         wait   prefill    busy     └──────────── delay ─────────┘   full
+//! cost = (W + P) + s·X + (B - 1)·X + λ·S·(W + S/2) + Q + 0.05·B·N + 1.5·K/C + E
+//!         wait   prefill    busy     └──────────── delay ─────────┘   full   eviction
 //!
 //! W  prefill backlog ahead of the request     P  further wait for a batch slot
 //! X  its own prefill time, uncached tokens    s  the endpoint's slowdown factor
@@ -19,6 +19,7 @@
 //!   done, times the arrival rate: the delay that it imposes on later arrivals in an M/G/1 queue.
 //!   `N` covers the requests that share an oversized batch, however little KV cache they use.
 //! - *full*: each decode step reads the whole KV cache, and a full cache preempts requests.
+//! - *eviction*: the contexts that it displaces must be prefilled again; see `eviction.rs`.
 //!
 //! `convoy_endpoint_state::latency` estimates the inputs.
 //!
@@ -57,6 +58,8 @@ pub struct RequestCost {
     pub delay_s: f64,
     /// The cost of KV cache pressure.
     pub kv_pressure_s: f64,
+    /// The cost of evicting other conversations.
+    pub eviction_s: f64,
 }
 
 /// The running and waiting requests of a pick's candidates. A batch is compared with these and not
@@ -88,8 +91,8 @@ impl CandidateRequests {
 }
 
 impl RequestCost {
-    /// The cost of sending `work` to `endpoint`.
-    pub fn at(
+    /// The cost of sending `work` to `endpoint`, without that of eviction.
+    pub(super) fn at(
         endpoint: &PoolEndpoint,
         load: Option<ProjectedLoad<'_>>,
         work: PrefillWork,
@@ -119,11 +122,13 @@ impl RequestCost {
             decode_slowdown_s: (pool.decode_slowdown - 1.0) * work_s,
             delay_s: arrivals_s + queueing.elapsed_s.min(QUEUE_AGE_MAX_S) + batch_s,
             kv_pressure_s: FULL_CACHE_S * kv_utilization(latency.kv_tokens(), load),
+            eviction_s: 0.0,
         }
     }
 
     pub fn total(&self) -> f64 {
-        self.wait_s + self.prefill_s + self.decode_slowdown_s + self.delay_s + self.kv_pressure_s
+        let ttft_s = self.wait_s + self.prefill_s;
+        ttft_s + self.decode_slowdown_s + self.delay_s + self.kv_pressure_s + self.eviction_s
     }
 }
 

@@ -8,9 +8,14 @@ use std::{
 use convoy_prefix_index::BlockHash;
 use convoy_proto::hot::HeaderList;
 
-use super::cost::{CandidateRequests, RequestCost};
+use super::{
+    cost::{CandidateRequests, RequestCost},
+    eviction::Eviction,
+};
 use crate::{
-    endpoints::{InFlightRequests, Member, PoolLatency, PrefillWork, ProjectedLoad, View},
+    endpoints::{
+        InFlightRequests, Member, PoolLatency, PrefillWork, ProjectedLoad, View, WorkingSetModel,
+    },
     settings::{KUBERNETES_TOPOLOGY, SessionBinding, SessionSettings, TopologyLabels},
 };
 
@@ -45,6 +50,9 @@ pub struct PickContext<'a> {
     /// Sums of scores within this fraction of the best are equally good.
     pub noise: f64,
     pub latency: PoolLatency,
+    pub working_sets: WorkingSetModel,
+    /// Whether the prompt would start a lease of its own in a working set, rather than continue one.
+    pub is_new_conversation: bool,
 }
 
 /// The predicted prefix cache hit of the request's prompt at each endpoint.
@@ -156,6 +164,8 @@ impl<'a> PickContext<'a> {
             random: 0,
             noise: NOISE,
             latency: PoolLatency::PRIOR,
+            working_sets: WorkingSetModel::PRIOR,
+            is_new_conversation: false,
         }
     }
 
@@ -196,7 +206,18 @@ impl<'a> PickContext<'a> {
     pub fn cost(&self, candidate: Candidate, among: CandidateRequests) -> Option<RequestCost> {
         let member = self.member(candidate)?;
         let (load, work) = (self.load(candidate), self.work(candidate));
-        Some(RequestCost::at(&member.endpoint, load, work, among, &self.latency, self.now))
+        let eviction = Eviction {
+            work,
+            new_conversation: self.is_new_conversation.then_some(self.prompt_tokens),
+        };
+        Some(RequestCost {
+            eviction_s: eviction.cost_s(
+                &member.endpoint.state.working_set,
+                &self.working_sets,
+                &self.latency,
+            ),
+            ..RequestCost::at(&member.endpoint, load, work, among, &self.latency, self.now)
+        })
     }
 
     /// The last value of the request header `name`, if it is text.

@@ -4,7 +4,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use convoy_endpoint_state::gossip::{EndpointGossip, PendingChanges, same_engine_info};
+use convoy_endpoint_state::{
+    gossip::{EndpointGossip, PendingChanges, same_engine_info},
+    working_set::LeaseGossip,
+};
 use convoy_picking::endpoints::{EndpointKey, Member, PoolEndpoint, Sample, View};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -32,6 +35,7 @@ pub(super) struct Entry {
     /// `None` if only other replicas list the endpoint.
     pub(super) local: Option<LocalEndpoint>,
     pub(super) counters: EndpointGossip,
+    pub(super) leases: LeaseGossip,
     /// The last load that this replica scraped.
     pub(super) sample: Option<Arc<Sample>>,
     /// This replica's last scrape that returned no load, unless a later one did.
@@ -107,7 +111,7 @@ impl EndpointTable {
         }
         for (&index, member) in self.members.iter().zip(&view.members) {
             let Some(entry) = self.entries.get_mut(index) else { continue };
-            match entry.counters.poll(update) {
+            match entry.counters.poll(update).max(entry.leases.poll(update)) {
                 PendingChanges::Urgent => entry.changed_at.urgent_counters = update,
                 PendingChanges::Deferrable => entry.changed_at.deferrable_counters = update,
                 PendingChanges::None => {}
@@ -150,6 +154,7 @@ impl EndpointTable {
             if removed.is_some() {
                 entry.changed_at.listing = update;
                 entry.counters.detach();
+                entry.leases.detach();
                 entry.sample = None;
                 entry.attempt = None;
             }
@@ -165,6 +170,7 @@ impl Entry {
             hash: xxh3_64(text.as_bytes()),
             local: None,
             counters: EndpointGossip::default(),
+            leases: LeaseGossip::default(),
             sample: None,
             attempt: None,
             changed_at: ChangedAt { listing, ..ChangedAt::default() },
@@ -183,6 +189,7 @@ impl Entry {
             self.sample = None;
         }
         self.counters.attach(&endpoint.state);
+        self.leases.attach(&endpoint.state);
         self.local = Some(LocalEndpoint { endpoint, ready });
     }
 

@@ -10,8 +10,8 @@ use prost::Message as _;
 
 use super::endpoints::{EndpointTable, Entry};
 
-/// A frame ends with the endpoint that takes its strings past this size. One endpoint adds at most
-/// 0.1 MB and the numbers of all endpoints 2 MB, which leaves 1 MB of the link's limit of 4.2 MB.
+/// A frame ends with the endpoint that takes its strings and leases past this size. One endpoint
+/// adds at most 0.7 MB and the numbers of all endpoints 2 MB, within the link's limit of 4.2 MB.
 const STRING_BYTES_MAX: usize = 1 << 20;
 
 /// How much of this replica's state a peer was sent. The default starts with the full state.
@@ -81,7 +81,7 @@ pub(super) fn next(
 }
 
 /// Appends what has changed in `entry` after the update `since`, or everything for `None`. Returns
-/// the size of the appended messages that contain strings.
+/// the size of the appended messages that contain strings or leases.
 fn write_entry(
     frame: &mut Gossip,
     id: u32,
@@ -113,6 +113,7 @@ fn write_entry(
     }
     let is_new = |changed_at: u64| since.is_none_or(|since| changed_at > since);
     entry.counters.write(id, since, frame);
+    string_bytes += entry.leases.write(id, since, frame, now);
     if is_new(changed_at.attempt)
         && let Some(attempt) = entry.attempt
     {

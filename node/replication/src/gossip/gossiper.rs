@@ -35,6 +35,7 @@ use tokio::{
 
 use super::{
     PendingChanges,
+    admission::{self, SentAdmission},
     frame::Cursor,
     handle::{GossipHandle, GossipMessage},
     mesh::Mesh,
@@ -98,6 +99,7 @@ struct OutgoingStream {
     frames: mpsc::Sender<Bytes>,
     cursor: Cursor,
     unsent: UnsentQueues,
+    admission: SentAdmission,
     sent_at: Instant,
     full_state_at: Instant,
 }
@@ -174,6 +176,7 @@ impl Gossiper {
                     frames,
                     cursor: Cursor::default(),
                     unsent: UnsentQueues::default(),
+                    admission: SentAdmission::default(),
                     sent_at: now,
                     full_state_at: now,
                 });
@@ -217,6 +220,9 @@ impl Gossiper {
         self.follow_pools();
         for report in take(&mut self.mesh.queues) {
             let from = report.from;
+            if let Some(pools) = self.parts.handle.pools() {
+                admission::receive(&pools.load(), from, &report.admission, report.sent_at);
+            }
             if self.queues.receive(report) {
                 let streams = self.streams.iter_mut().filter(|stream| stream.to.start == from);
                 streams.for_each(OutgoingStream::rewind);
@@ -265,7 +271,11 @@ impl Gossiper {
         let status = self.mesh.prune(now);
         self.parts.view.token_lengths().retain_replicas(|start| self.mesh.knows(start));
         let silent: Vec<u64> = self.mesh.silent(now).collect();
-        self.queues.forget_unless(|start| self.mesh.knows(start) && !silent.contains(&start));
+        let is_alive = |start| self.mesh.knows(start) && !silent.contains(&start);
+        self.queues.forget_unless(is_alive);
+        if let Some(pools) = self.parts.handle.pools() {
+            admission::retain_peers(&pools.load(), is_alive, now);
+        }
         // Local requests must not yield to those of a silent peer.
         for replica in silent {
             self.queues.forget(replica);
@@ -281,14 +291,17 @@ impl Gossiper {
         // Most peers are at the same cursor, so an encoded frame is reused.
         let mut encoded: Vec<(Cursor, Cursor, Bytes)> = Vec::new();
         let mut served = Vec::with_capacity(self.streams.len());
+        let pools = self.parts.handle.pools().map(|pools| pools.load());
         for stream in &mut self.streams {
             // A replica may be connected at two addresses, and receives gossip at one.
             if served.contains(&stream.to.start) {
                 continue;
             }
             served.push(stream.to.start);
-            if !self.queues.has_pending(&stream.unsent) && !stream.is_due(&self.mesh, sending, now)
-            {
+            let has_admission =
+                pools.as_ref().is_some_and(|pools| stream.admission.has_pending(pools));
+            let is_urgent = has_admission || self.queues.has_pending(&stream.unsent);
+            if !is_urgent && !stream.is_due(&self.mesh, sending, now) {
                 continue;
             }
             let Ok(permit) = stream.frames.try_reserve() else { continue };
@@ -296,7 +309,8 @@ impl Gossiper {
                 stream.cursor = Cursor::default();
                 stream.full_state_at = now;
             }
-            let existing = encoded.iter().find(|(from, _, _)| *from == stream.cursor);
+            let existing =
+                encoded.iter().find(|(from, _, _)| *from == stream.cursor && !has_admission);
             let (to, frame) = if let Some((_, to, frame)) = existing {
                 (*to, frame.clone())
             } else {
@@ -306,9 +320,13 @@ impl Gossiper {
                     frame.token_lengths = self.parts.view.token_lengths().to_gossip();
                 }
                 self.queues.write(&mut frame, &mut stream.unsent, now);
+                if let Some(pools) = &pools {
+                    stream.admission.write(pools, &mut frame, now);
+                }
+                // These reports differ per peer, so frames that have them cannot be reused.
+                let is_reusable = self.queues.is_empty() && frame.admission.is_empty();
                 let frame = Bytes::from(frame.encode_to_vec());
-                // Queue and rate limit reports differ per peer, so such frames cannot be reused.
-                if self.queues.is_empty() {
+                if is_reusable {
                     encoded.push((stream.cursor, to, frame.clone()));
                 }
                 (to, frame)

@@ -81,6 +81,11 @@ impl Peer {
                 entry.counters.receive(&mut endpoint.counters, row, &context);
             }
         }
+        for lease in frame.leases {
+            if let Some(entry) = table.entries.get_mut(self.endpoint(lease.endpoint_id)?.index) {
+                entry.leases.receive(lease, sent_at);
+            }
+        }
         for engine in frame.engines {
             let endpoint = self.endpoint(engine.endpoint_id)?;
             endpoint.engine_info = read_engine_info(engine);

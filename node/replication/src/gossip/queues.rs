@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, mem::take, sync::Arc, time::Instant};
 
-use convoy_proto::replica::{Gossip, PoolQueue};
+use convoy_proto::replica::{Gossip, PoolAdmission, PoolQueue};
 use convoy_serving::{
     extproc::PoolService,
     pools::Pools,
@@ -61,6 +61,8 @@ pub(super) struct QueueReport {
     pub(super) sent_at: Instant,
     version: u64,
     pools: Vec<PoolQueue>,
+    /// The part for the `admission` module.
+    pub(super) admission: Vec<PoolAdmission>,
 }
 
 impl QueueReport {
@@ -76,7 +78,14 @@ impl QueueReport {
             leaving,
             tenants,
         });
-        Self { from, reset, sent_at, version: pools_version, pools }
+        Self {
+            from,
+            reset,
+            sent_at,
+            version: pools_version,
+            pools,
+            admission: take(&mut frame.admission),
+        }
     }
 }
 
@@ -119,7 +128,7 @@ impl GossipedQueues {
     /// Passes a peer's report on to the pools. Returns true if that peer needs the full state,
     /// because its set of queues has changed.
     pub(super) fn receive(&mut self, report: QueueReport) -> bool {
-        let QueueReport { from, reset, sent_at, version, mut pools } = report;
+        let QueueReport { from, reset, sent_at, version, mut pools, .. } = report;
         for pool in &mut self.pools {
             let part = pools.iter_mut().find(|part| part.pool == pool.name);
             // A pool without a part has no changes, and its counts are zero.

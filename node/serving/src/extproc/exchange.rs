@@ -23,7 +23,8 @@ use super::{
     calling_gateway::CallingGateway,
     chunks::detached,
     incoming_request::{self, IncomingBody, IncomingRequest},
-    names, outcome, pick,
+    names, outcome,
+    pick::{self, NotAdmitted, Unpicked},
     protocol::{Input, NextAction, OutOfOrder, ProtocolState, Reply},
     record::{PickOutcome, RequestRecord},
     rejection::Rejection,
@@ -35,15 +36,17 @@ use super::{
 };
 use crate::{metrics::Limit, rate_limit::RateLimitCharge, spans};
 
+mod holding;
 mod queueing;
 
+use holding::Holding;
 use queueing::QueueEntry;
 
 /// What the transport must do after a message has been handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
     Open,
-    /// The pool is saturated: send nothing yet, and call `Exchange::enqueue`.
+    /// The request has to wait: send nothing yet, and call `Exchange::enqueue`.
     Enqueue,
     /// Send the replies. The request may be evicted later, so call `Exchange::allow_eviction`.
     Evictable,
@@ -71,6 +74,8 @@ enum NoPick {
     Rejected(Rejection),
     /// The request has to wait in the admission queue.
     Enqueue,
+    /// The request has to wait for room in the working sets.
+    Hold(NotAdmitted),
     NoRequest,
 }
 
@@ -91,6 +96,8 @@ pub struct Exchange {
     accounted_bytes: usize,
     /// Set while the request waits in the admission queue.
     queued: Option<QueueEntry>,
+    /// Set while the request waits for room in the working sets.
+    holding: Option<Box<Holding>>,
     /// The request's charge against its tenant's rate limits, until the response ends.
     rate_limit_charge: Option<Box<RateLimitCharge>>,
     caller: CallingGateway,
@@ -121,6 +128,7 @@ impl Exchange {
             is_observability_mode: false,
             accounted_bytes: 0,
             queued: None,
+            holding: None,
             rate_limit_charge: None,
             caller,
             is_half_closed: false,
@@ -224,7 +232,7 @@ impl Exchange {
 
     /// Releases the stream's resources, however it ended.
     pub fn close(mut self, context: &ThreadContext) {
-        self.queued = None;
+        self.stop_waiting();
         self.protocol.finish();
         self.request = None;
         self.account_memory(context);
@@ -288,10 +296,17 @@ impl Exchange {
                 return Ok(flow);
             }
             next = match self.pick(&mut replies, context, now) {
-                Ok(next) => next,
+                Ok(next) => {
+                    self.end_hold(context, now);
+                    next
+                }
                 Err(NoPick::Enqueue) => {
                     context.replies = replies;
                     return Ok(Flow::Enqueue);
+                }
+                Err(NoPick::Hold(not_admitted)) => {
+                    context.replies = replies;
+                    return Ok(self.keep_holding(not_admitted, now));
                 }
                 Err(NoPick::Rejected(rejection)) => return Ok(self.reject(rejection, context)),
                 Err(NoPick::NoRequest) => return Err(StreamError::NoRequest),
@@ -330,10 +345,11 @@ impl Exchange {
         now: Instant,
     ) -> Result<NextAction, NoPick> {
         let _traced = self.enter_trace(context);
+        let waited = self.waited(now);
         let request = self.request.as_mut().ok_or(NoPick::NoRequest)?;
         let (protocol, record) = (&mut self.protocol, &mut self.record);
         // A request that comes from the queue has already been parsed, charged and admitted.
-        if record.queued.is_none() {
+        if record.queued.is_none() && record.held.is_none() {
             request.finish_parsing(protocol.buffered(), record).map_err(NoPick::Rejected)?;
             if let Some(reason) = request.scanned().and_then(|scanned| scanned.unparsed) {
                 context.reporter.on_unparsed(reason, request.path(), record);
@@ -348,14 +364,20 @@ impl Exchange {
             self.rate_limit_charge = charge_rate_limit(request, record, &context.service, now)
                 .map_err(NoPick::Rejected)?;
             if !queueing::can_skip_queue(request, record, context, now) {
-                request.detach_headers();
-                queueing::freeze_subset(request, context);
-                protocol.detach_body();
+                queueing::prepare_to_wait(request, protocol, context);
                 return Err(NoPick::Enqueue);
             }
         }
-        let picked = pick::pick(request, protocol.buffered(), record, context, now);
-        let picked = picked.map_err(NoPick::Rejected)?;
+        let picked = match pick::pick(request, protocol.buffered(), waited, record, context, now) {
+            Ok(picked) => picked,
+            Err(Unpicked::Rejected(rejection)) => return Err(NoPick::Rejected(rejection)),
+            Err(Unpicked::Held(not_admitted)) => {
+                if record.held.is_none() {
+                    queueing::prepare_to_wait(request, protocol, context);
+                }
+                return Err(NoPick::Hold(not_admitted));
+            }
+        };
         if let Some(trace) = &mut self.trace {
             trace.on_pick(request, record, context);
         }
@@ -435,7 +457,7 @@ impl Exchange {
             context.service.streams.limit_exceeded(Limit::BodyBytes);
             Err(Rejection::BodyTooLarge { bytes_max })
         };
-        if self.queued.is_some() {
+        if self.is_queued() {
             // Only a body that is not parsed can still grow while its request is queued.
             if self.protocol.buffered_bytes() as u64 > bytes_max {
                 return too_large();
@@ -464,7 +486,7 @@ impl Exchange {
     ) -> Input {
         self.request = None;
         // If the gateway responds to a queued request itself, the request leaves the queue.
-        self.queued = None;
+        self.stop_waiting();
         if self.observer.is_none() {
             // No endpoint was picked here, so the recorded request is not this response's.
             self.record = RequestRecord::new(self.record.started_at);
@@ -573,7 +595,7 @@ impl Exchange {
 
     /// Sends an immediate response and ends the exchange.
     fn reject(&mut self, rejection: Rejection, context: &mut ThreadContext) -> Flow {
-        self.queued = None;
+        self.stop_waiting();
         let mut format = ErrorFormat::default();
         if let Some(request) = self.request.take() {
             request.record_headers(&mut self.record);
@@ -590,8 +612,7 @@ impl Exchange {
     ) -> Flow {
         self.finish(context);
         replies::write_rejection(&rejection, format, &mut context.outbox);
-        if let Rejection::Queue(_) | Rejection::RateLimited(_) = &rejection {
-            // Other rejections either come from a pick, which records itself, or precede it.
+        if rejection.precedes_pick() {
             let pick = self.record.pick.take();
             let mut pick = pick.unwrap_or_else(|| self.record.new_pick(clock::now()));
             pick.outcome = PickOutcome::Rejected(rejection.clone());

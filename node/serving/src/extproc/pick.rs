@@ -13,11 +13,13 @@ use bytes::Bytes;
 use convoy_picking::{
     endpoints::{PoolEndpoint, PrefillEstimate, PrefillWork, TOKENS_MIN, View},
     scheduling::{Candidate, Decision, NoEndpoint, PickContext, PickScratch, SessionMatches},
+    working_set_admission::Applicant,
 };
 use convoy_runtime::clock;
 use smallvec::SmallVec;
 
 use super::{
+    conversation::Conversation,
     incoming_request::IncomingRequest,
     outcome,
     picked_endpoint::PickedEndpoint,
@@ -30,64 +32,97 @@ use super::{
 };
 use crate::prefix::{PromptQuery, PromptScratch, Sighting};
 
-/// Picks an endpoint for `request`, whose buffered body is `chunks`, and reports the pick.
+/// Why a request has no endpoint.
+#[derive(Debug)]
+pub(super) enum Unpicked {
+    Rejected(Rejection),
+    Held(NotAdmitted),
+}
+
+/// A request for which the working sets have no room.
+#[derive(Debug)]
+pub(super) struct NotAdmitted {
+    pub(super) conversation: Conversation,
+    /// The tokens that it would add to a working set.
+    pub(super) added_tokens: u32,
+}
+
+/// A request's wait before its pick.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Waited {
+    pub(super) time: Duration,
+    /// Whether it was held, and is now the first of the held requests.
+    pub(super) is_first: bool,
+}
+
+impl From<Rejection> for Unpicked {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
+
+/// Picks an endpoint for `request`, whose buffered body is `chunks`, and reports the pick. Nothing is
+/// reported for a request that must be held.
 pub(super) fn pick(
     request: &IncomingRequest,
     chunks: &[Bytes],
+    waited: Waited,
     record: &mut RequestRecord,
     context: &mut ThreadContext,
     now: Instant,
-) -> Result<PickedEndpoint, Rejection> {
+) -> Result<PickedEndpoint, Unpicked> {
     let service = Arc::clone(&context.service);
     let view = service.view.load();
     let subset = if service.options.apply_subset { request.subset.as_ref() } else { None };
     context.candidates.find(&view, subset, now, service.options.load_age_max);
     let has_candidates = !context.candidates.preferred().is_empty();
     let mut pick = record.new_pick(now);
-    let picked = if !has_candidates {
-        Err(Rejection::NoCandidates)
-    } else if record.has_body {
-        let started_at = clock::now();
-        if let Some(prefixes) = &service.prefixes {
-            let query = PromptQuery {
-                request: request.scanned(),
-                model: record.target_model(),
-                chunks,
-                sessions: &sessions::request_sessions(request, &service.config.sessions),
-            };
-            prefixes.look_up(&query, &view, now, &mut context.prompt);
+    if !has_candidates || !record.has_body {
+        let picked = pick_any(&view, context);
+        record.pick = Some(with_outcome(pick, picked.as_ref()));
+        if record.has_body {
+            context.reporter.on_pick(record, None, None, None);
         }
-        let picked = pick_best(request, record, &view, &mut pick, context);
-        pick.took = clock::now().saturating_duration_since(started_at);
-        picked
-    } else {
-        pick_any(&view, context)
+        return Ok(picked?);
+    }
+    let started_at = clock::now();
+    let ThreadContext { candidates, scheduling, random, prompt, reporter, .. } = context;
+    if let Some(prefixes) = &service.prefixes {
+        let query = PromptQuery {
+            request: request.scanned(),
+            model: record.target_model(),
+            chunks,
+            sessions: &sessions::request_sessions(request, &service.config.sessions),
+        };
+        prefixes.look_up(&query, &view, now, prompt);
+    }
+    let context = PickContext {
+        ejected: candidates.ejected(),
+        priority: record.priority,
+        random: random.u64(..),
+        ..PickContext::new(&view, now, service.options.load_age_max, &request.headers)
     };
-    pick.outcome = match &picked {
+    let steps = PickSteps::new(request, &service, prompt, context, candidates.preferred(), waited);
+    let picked = match steps.pick_best(record.target_model(), random, scheduling, &mut pick) {
+        Ok(picked) => Ok(picked),
+        Err(Unpicked::Rejected(rejection)) => Err(rejection),
+        Err(held @ Unpicked::Held(_)) => return Err(held),
+    };
+    pick.took = clock::now().saturating_duration_since(started_at);
+    record.pick = Some(with_outcome(pick, picked.as_ref()));
+    let decision = service.config.scheduler.decision(scheduling);
+    let scores = decision.map(|decision| PickScores { decision, context: steps.context });
+    let endpoint = picked.as_ref().ok().map(|picked| &*picked.endpoint);
+    reporter.on_pick(record, endpoint, Some(scheduling), scores);
+    Ok(picked?)
+}
+
+fn with_outcome(pick: PickRecord, picked: Result<&PickedEndpoint, &Rejection>) -> PickRecord {
+    let outcome = match picked {
         Ok(picked) => PickOutcome::Picked(picked.endpoint.key.address),
         Err(rejection) => PickOutcome::Rejected(rejection.clone()),
     };
-    record.pick = Some(pick);
-    if record.has_body {
-        let ThreadContext { candidates, scheduling, prompt, reporter, .. } = context;
-        // Without candidates no plugin ran, so the scratch still describes an earlier pick.
-        let scheduling = has_candidates.then_some(&*scheduling);
-        let decision =
-            scheduling.and_then(|scheduling| service.config.scheduler.decision(scheduling));
-        let lookup = service.prefixes.is_some().then_some(&*prompt);
-        let scores = decision.map(|decision| PickScores {
-            decision,
-            view: &view,
-            ejected: candidates.ejected(),
-            load_age_max: service.options.load_age_max,
-            prompt: lookup.and_then(PromptScratch::matched),
-            prompt_tokens: prompt_tokens(request, lookup),
-            latency: service.latency.load(),
-        });
-        let endpoint = picked.as_ref().ok().map(|picked| &*picked.endpoint);
-        reporter.on_pick(record, endpoint, scheduling, scores);
-    }
-    picked
+    PickRecord { outcome, ..pick }
 }
 
 /// The prefill time of `request` at the endpoint that has most of its prompt cached.
@@ -116,8 +151,8 @@ pub(super) fn min_prefill_time(
 /// A request without a body generates no tokens, so any candidate will do.
 fn pick_any(view: &View, context: &mut ThreadContext) -> Result<PickedEndpoint, Rejection> {
     let candidates = context.candidates.preferred();
-    let candidate = candidates.get(context.random.usize(..candidates.len()));
-    let endpoint = candidate.and_then(|candidate| endpoint(view, *candidate));
+    let endpoint =
+        context.random.choice(candidates).and_then(|&candidate| endpoint(view, candidate));
     let endpoint = endpoint.ok_or(Rejection::NoCandidates)?;
     Ok(PickedEndpoint {
         destination: endpoint.address_text.clone(),
@@ -127,52 +162,14 @@ fn pick_any(view: &View, context: &mut ThreadContext) -> Result<PickedEndpoint, 
         prefill_estimate: PrefillEstimate::default(),
         block_tokens: 0,
         sightings: SmallVec::new(),
+        lease: None,
         prefill: None,
         session_tokens: Vec::new(),
         encoders: String::new(),
     })
 }
 
-/// Picks the best candidate for a request whose prompt has been looked up.
-fn pick_best(
-    request: &IncomingRequest,
-    record: &RequestRecord,
-    view: &View,
-    pick: &mut PickRecord,
-    context: &mut ThreadContext,
-) -> Result<PickedEndpoint, Rejection> {
-    let ThreadContext { service, candidates, scheduling, random, prompt: scratch, .. } = context;
-    let lookup = service.prefixes.is_some().then_some(&*scratch);
-    let context = PickContext {
-        model: record.target_model(),
-        prompt: lookup.and_then(PromptScratch::matched),
-        prompt_tokens: prompt_tokens(request, lookup),
-        has_media: request.scanned().is_some_and(|scanned| scanned.prompts.has_media()),
-        sessions: SessionMatches { bindings: &service.config.sessions, served: scratch.sessions() },
-        ejected: candidates.ejected(),
-        topology: &service.config.topology,
-        latency: service.latency.load(),
-        priority: record.priority,
-        random: random.u64(..),
-        ..PickContext::new(view, pick.started_at, service.options.load_age_max, &request.headers)
-    };
-    let steps =
-        PickSteps { request, service, view, lookup, context, candidates: candidates.preferred() };
-
-    steps.record_inputs(pick);
-    steps.shed_load()?;
-    let decision = steps.schedule(random, scheduling, pick)?;
-    let best = endpoint(view, decision.first()).ok_or(Rejection::FilteredOut)?;
-    let prefill = decision.prefill().and_then(|prefill| endpoint(view, prefill));
-    pick.is_probe = [best].into_iter().chain(prefill).any(|stage| outcome::is_failing(stage));
-    steps.predict_cache_hit(&decision, best, pick)?;
-    // The request can no longer be rejected, so plugins and the index may learn of the pick.
-    decision.confirm(&steps.context);
-    let sightings = steps.record_sightings(&decision);
-    Ok(steps.finish(&decision, best, prefill, sightings))
-}
-
-/// The inputs that the steps of [`pick_best`] share.
+/// The steps of a pick for a request whose prompt has been looked up, with the inputs they share.
 struct PickSteps<'a> {
     request: &'a IncomingRequest,
     service: &'a PoolService,
@@ -181,9 +178,69 @@ struct PickSteps<'a> {
     lookup: Option<&'a PromptScratch>,
     context: PickContext<'a>,
     candidates: &'a [Candidate],
+    /// `None` if the prompt is too short to matter to the working sets.
+    conversation: Option<Conversation>,
+    waited: Waited,
 }
 
 impl<'a> PickSteps<'a> {
+    /// Completes `context` with what is known about the prompt and the pool.
+    fn new(
+        request: &'a IncomingRequest,
+        service: &'a PoolService,
+        scratch: &'a PromptScratch,
+        context: PickContext<'a>,
+        candidates: &'a [Candidate],
+        waited: Waited,
+    ) -> Self {
+        let (view, working_sets) = (context.view, service.working_sets.model());
+        let lookup = service.prefixes.is_some().then_some(scratch);
+        let (prompt, tokens) =
+            (lookup.and_then(PromptScratch::matched), prompt_tokens(request, lookup));
+        let conversation = prompt.and_then(|prompt| {
+            Conversation::find(prompt, tokens, &working_sets, view, context.now)
+        });
+        let context = PickContext {
+            prompt,
+            prompt_tokens: tokens,
+            has_media: request.scanned().is_some_and(|scanned| scanned.prompts.has_media()),
+            sessions: SessionMatches {
+                bindings: &service.config.sessions,
+                served: scratch.sessions(),
+            },
+            topology: &service.config.topology,
+            latency: service.latency.load(),
+            working_sets,
+            is_new_conversation: conversation.as_ref().is_some_and(Conversation::is_new),
+            ..context
+        };
+        Self { request, service, view, lookup, context, candidates, conversation, waited }
+    }
+
+    /// Picks the best candidate for a request for `model`.
+    fn pick_best(
+        &self,
+        model: &str,
+        random: &mut fastrand::Rng,
+        scratch: &mut PickScratch,
+        pick: &mut PickRecord,
+    ) -> Result<PickedEndpoint, Unpicked> {
+        let context = &PickContext { model, ..self.context };
+        self.record_inputs(pick);
+        self.shed_load()?;
+        self.schedule_admitted(context, random, scratch, pick)?;
+        let decision =
+            self.service.config.scheduler.decision(scratch).ok_or(Rejection::FilteredOut)?;
+        let best = endpoint(self.view, decision.first()).ok_or(Rejection::FilteredOut)?;
+        let prefill = decision.prefill().and_then(|prefill| endpoint(self.view, prefill));
+        pick.is_probe = [best].into_iter().chain(prefill).any(|stage| outcome::is_failing(stage));
+        self.predict_cache_hit(&decision, best, pick)?;
+        // The request can no longer be rejected, so plugins and the index may learn of the pick.
+        decision.confirm(context);
+        let sightings = self.record_sightings(&decision);
+        Ok(self.finish(&decision, best, prefill, sightings))
+    }
+
     /// Records what is known before scheduling, so that a rejected pick shows it too.
     fn record_inputs(&self, pick: &mut PickRecord) {
         pick.stats.unparsed = self.request.unparsed();
@@ -203,20 +260,59 @@ impl<'a> PickSteps<'a> {
         if admits { Ok(()) } else { Err(Rejection::Shed) }
     }
 
-    /// Runs the configured filters, scorers and pickers.
+    /// Schedules the request among the candidates that admission by working set allows.
+    fn schedule_admitted(
+        &self,
+        context: &PickContext<'_>,
+        random: &mut fastrand::Rng,
+        scratch: &mut PickScratch,
+        pick: &mut PickRecord,
+    ) -> Result<(), Unpicked> {
+        let (true, Some(conversation)) =
+            (context.working_sets.limits_admission, &self.conversation)
+        else {
+            return Ok(self.schedule(context, self.candidates, random, scratch, pick)?);
+        };
+        let sets = &self.service.working_sets;
+        let applicant = Applicant {
+            prompt: &conversation.prompt,
+            is_first: self.waited.is_first || sets.is_first(context.priority),
+            must_yield: sets.must_yield(context.priority),
+        };
+        let mut admitted = Vec::new();
+        applicant.admit(context, self.candidates, &mut admitted);
+        // Waiting for room is better than going to an endpoint that is failing.
+        let without_ejected = PickContext { ejected: &[], ..*context };
+        if self.schedule(&without_ejected, &admitted, random, scratch, pick).is_ok() {
+            return Ok(());
+        }
+        // A request that no candidate can serve is not worth holding. If only an ejected endpoint
+        // can, the working sets of the others have no say.
+        self.schedule(context, self.candidates, random, scratch, pick)?;
+        let decision = self.service.config.scheduler.decision(scratch);
+        if decision.is_some_and(|decision| context.ejected.contains(&decision.first())) {
+            return Ok(());
+        }
+        let added_tokens = applicant.pause(context, self.candidates);
+        Err(Unpicked::Held(NotAdmitted { conversation: conversation.clone(), added_tokens }))
+    }
+
+    /// Runs the configured filters, scorers and pickers on `candidates`.
     fn schedule(
         &self,
+        context: &PickContext<'_>,
+        candidates: &[Candidate],
         random: &mut fastrand::Rng,
-        scratch: &'a mut PickScratch,
+        scratch: &mut PickScratch,
         pick: &mut PickRecord,
-    ) -> Result<Decision<'a>, Rejection> {
+    ) -> Result<(), Rejection> {
         let all = to_u32(self.candidates.len());
-        match self.service.config.scheduler.pick(&self.context, self.candidates, random, scratch) {
+        match self.service.config.scheduler.pick(context, candidates, random, scratch) {
             Ok(decision) => {
                 let kept = to_u32(decision.totals().len());
                 pick.stats.candidates_total = kept;
                 pick.stats.filtered_out = all.saturating_sub(kept);
-                Ok(decision)
+                Ok(())
             }
             Err(NoEndpoint::NoCandidates | NoEndpoint::Screened) => Err(Rejection::NoCandidates),
             Err(NoEndpoint::Filtered { .. }) => {
@@ -268,7 +364,7 @@ impl<'a> PickSteps<'a> {
         prefill: Option<&Arc<PoolEndpoint>>,
         sightings: SmallVec<[Sighting; 1]>,
     ) -> PickedEndpoint {
-        let Self { service, view, context, .. } = self;
+        let Self { service, view, context, conversation, waited, .. } = self;
         let prefiller = decision.prefill().unwrap_or(decision.first());
         let uncached_tokens = context.prompt.map_or(0, |prompt| prompt.unmatched_tokens(prefiller));
         let sample = context.member(decision.first()).and_then(|member| member.sample.as_deref());
@@ -286,6 +382,7 @@ impl<'a> PickSteps<'a> {
             prefill_estimate: estimate_prefill(context, prefiller),
             block_tokens: sample.and_then(|sample| sample.load.cache_block_tokens).unwrap_or(0),
             sightings,
+            lease: conversation.as_ref().map(|it| it.lease(context, decision.first(), waited.time)),
             prefill: prefill.cloned(),
             session_tokens: sessions::profile_tokens(decision, &service.config.sessions, view),
             encoders: addresses(view, decision.encoders()),

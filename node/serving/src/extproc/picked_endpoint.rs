@@ -2,8 +2,11 @@
 
 use std::{sync::Arc, time::Instant};
 
-use convoy_picking::endpoints::{PoolEndpoint, PrefillEstimate, TOKENS_MIN};
+use convoy_picking::endpoints::{
+    LeaseRequest, LeaseTracker, PoolEndpoint, PrefillEstimate, TOKENS_MIN,
+};
 use convoy_proto::hot::reply::{Picked, ReplyMutations};
+use convoy_runtime::clock;
 use smallvec::SmallVec;
 
 use super::names;
@@ -27,6 +30,8 @@ pub(super) struct PickedEndpoint {
     pub(super) block_tokens: u32,
     /// The pick's sightings, the decode endpoint's last. Empty if the prompt has no full block.
     pub(super) sightings: SmallVec<[Sighting; 1]>,
+    /// The prompt's part of the endpoint's working set; `None` if it is too short to have one.
+    pub(super) lease: Option<LeaseRequest>,
     /// The prefill endpoint, if the request is disaggregated.
     pub(super) prefill: Option<Arc<PoolEndpoint>>,
     /// Session tokens for the endpoints of named scheduling profiles, such as prefill.
@@ -50,9 +55,16 @@ impl PickedEndpoint {
         headers.map(|(name, value)| (name.as_bytes(), value.as_bytes()))
     }
 
+    /// Adds the prompt to the endpoint's working set, as running until the tracker is dropped.
+    pub(super) fn start_lease(&self, now: Instant) -> Option<LeaseTracker> {
+        LeaseTracker::start(&self.endpoint.state, self.lease.clone()?, now, clock::now)
+    }
+
     /// Adds the request to its endpoints' load when the response will not pass through the picker.
     /// A decode-only endpoint is charged `TOKENS_MIN`, the least that any request counts as.
     pub(super) fn sent_unobserved(&self, now: Instant) {
+        // The lease is idle from now on. The pauses that set its length then include the responses.
+        drop(self.start_lease(now));
         let prefiller = self.prefill.as_ref().unwrap_or(&self.endpoint);
         prefiller.state.latency.unobserved_prefill_started(self.prefill_estimate.prefill_s, now);
         match &self.prefill {

@@ -10,14 +10,10 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
 };
 
 use arc_swap::ArcSwapOption;
-use convoy_picking::{
-    endpoints::{Member, PoolLatency, PrefillWork, ProjectedLoad, View},
-    scheduling::{Candidate, CandidateRequests, Decision, PromptMatch, RequestCost, Scored},
-};
+use convoy_picking::scheduling::{CandidateRequests, Decision, PickContext, RequestCost, Scored};
 use convoy_proto::admin::RequestCostReport;
 
 use super::record::{PickRecord, RequestRecord, truncate_name};
@@ -81,6 +77,8 @@ pub struct CandidateRecord {
     pub kv_used_ratio: Option<f32>,
     /// This replica's in-flight requests at the endpoint.
     pub in_flight_requests: u32,
+    /// The working set over the capacity.
+    pub working_set: Option<f32>,
     /// The estimated seconds of latency that this choice causes; `None` if no scorer uses them.
     pub cost: Option<RequestCostReport>,
 }
@@ -156,18 +154,17 @@ impl RecentPicks {
         recent.prefill = None;
         recent.excluded.clear();
         if let Some(scores) = scores {
-            let ejected = scores.ejected.iter().take(EXCLUDED_MAX);
-            let ejected =
-                ejected.filter_map(|candidate| scores.view.members.get(candidate.0 as usize));
+            let ejected = scores.context.ejected.iter().take(EXCLUDED_MAX);
+            let ejected = ejected.filter_map(|&candidate| scores.context.member(candidate));
             recent.excluded.extend(ejected.map(|member| member.endpoint.key.address));
             recent.profile = scores.decision.profile();
             let prefill = scores.decision.prefill_decision();
             let limit = if prefill.is_some() { CANDIDATES_MAX / 2 } else { CANDIDATES_MAX };
-            scores.copy_best(limit, pick.started_at, ranking, recent);
+            scores.copy_best(limit, ranking, recent);
             if let Some(decision) = prefill {
                 recent.prefill = Some((decision.profile(), recent.candidates.len()));
                 let scores = PickScores { decision, ..scores };
-                scores.copy_best(limit, pick.started_at, ranking, recent);
+                scores.copy_best(limit, ranking, recent);
             }
         }
         *spare = slot.swap(Some(entry));
@@ -199,31 +196,17 @@ fn copy_truncated(name: &str, into: &mut String) {
 #[derive(Clone, Copy)]
 pub(super) struct PickScores<'p> {
     pub(super) decision: Decision<'p>,
-    pub(super) view: &'p View,
-    pub(super) ejected: &'p [Candidate],
-    pub(super) load_age_max: Duration,
-    pub(super) prompt: Option<PromptMatch<'p>>,
-    pub(super) prompt_tokens: u32,
-    pub(super) latency: PoolLatency,
+    pub(super) context: PickContext<'p>,
 }
 
 impl PickScores<'_> {
-    /// Copies the best `limit` candidates, as the pick saw them at `now`.
-    fn copy_best(
-        &self,
-        limit: usize,
-        now: Instant,
-        ranking: &mut Vec<(usize, Scored)>,
-        recent: &mut RecentPick,
-    ) {
+    /// Copies the best `limit` candidates.
+    fn copy_best(&self, limit: usize, ranking: &mut Vec<(usize, Scored)>, recent: &mut RecentPick) {
         rank(&self.decision, limit, ranking);
-        let load = |Scored { candidate, .. }| {
-            self.view.members.get(candidate.0 as usize)?.load(now, self.load_age_max)
-        };
-        let loads = self.decision.totals().filter_map(load);
+        let loads = self.decision.totals().filter_map(|scored| self.context.load(scored.candidate));
         let among = self.decision.uses_cost().then(|| CandidateRequests::of(loads));
         for &(position, scored) in &*ranking {
-            let Some(candidate) = self.candidate(scored, among, now) else { continue };
+            let Some(candidate) = self.candidate(scored, among) else { continue };
             recent.candidates.push(candidate);
             let scores = self
                 .decision
@@ -238,40 +221,35 @@ impl PickScores<'_> {
         &self,
         Scored { candidate, score }: Scored,
         among: Option<CandidateRequests>,
-        now: Instant,
     ) -> Option<CandidateRecord> {
-        let member = self.view.members.get(candidate.0 as usize)?;
-        let load = member.load(now, self.load_age_max);
+        let (member, load) = (self.context.member(candidate)?, self.context.load(candidate));
         let kv_used_ratio = load.and_then(|load| load.kv_used_ratio());
         Some(CandidateRecord {
             address: member.endpoint.key.address.ip(),
             port: member.endpoint.key.address.port(),
             total: to_f32(score),
-            matched_blocks: self.prompt.map_or(0, |prompt| prompt.matched_blocks(candidate)),
+            matched_blocks: self
+                .context
+                .prompt
+                .map_or(0, |prompt| prompt.matched_blocks(candidate)),
             waiting_requests: load.and_then(|load| load.waiting_requests()),
             running_requests: load.and_then(|load| load.running_requests()),
             kv_used_ratio: kv_used_ratio.map(to_f32),
             in_flight_requests: member.endpoint.state.load.local_in_flight().requests,
-            cost: among.map(|among| self.cost(member, load, candidate, among, now)),
+            working_set: member.endpoint.state.working_set.fill_with(0).map(to_f32),
+            cost: among.and_then(|among| self.context.cost(candidate, among)).map(report),
         })
     }
+}
 
-    fn cost(
-        &self,
-        member: &Member,
-        load: Option<ProjectedLoad<'_>>,
-        candidate: Candidate,
-        among: CandidateRequests,
-        now: Instant,
-    ) -> RequestCostReport {
-        let tokens = self.prompt_tokens;
-        let uncached = self.prompt.map_or(tokens, |it| it.uncached_tokens(candidate, tokens));
-        let work = PrefillWork::new(uncached, tokens);
-        let cost = RequestCost::at(&member.endpoint, load, work, among, &self.latency, now);
-        let [wait_s, prefill_s, decode_slowdown_s, delay_s, kv_pressure_s] =
-            [cost.wait_s, cost.prefill_s, cost.decode_slowdown_s, cost.delay_s, cost.kv_pressure_s]
-                .map(to_f32);
-        RequestCostReport { wait_s, prefill_s, decode_slowdown_s, delay_s, kv_pressure_s }
+fn report(cost: RequestCost) -> RequestCostReport {
+    RequestCostReport {
+        wait_s: to_f32(cost.wait_s),
+        prefill_s: to_f32(cost.prefill_s),
+        decode_slowdown_s: to_f32(cost.decode_slowdown_s),
+        delay_s: to_f32(cost.delay_s),
+        kv_pressure_s: to_f32(cost.kv_pressure_s),
+        eviction_s: to_f32(cost.eviction_s),
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use convoy_formats::Usage;
-use convoy_proto::admin::{PickStats, QueuedBehind};
+use convoy_proto::admin::{HeldStats, PickStats, QueuedBehind};
 
 use super::rejection::Rejection;
 use crate::{
@@ -44,6 +44,8 @@ pub(super) struct RequestRecord {
     pub(super) queued: Option<Duration>,
     /// The requests ahead of this one when it was queued.
     pub(super) queued_behind: Option<QueuedBehind>,
+    /// `None` unless admission by working set has held the request.
+    pub(super) held: Option<HeldStats>,
     /// Body bytes received so far, or the new length after a rewrite.
     pub(super) request_bytes: u64,
     pub(super) pick: Option<PickRecord>,
@@ -110,6 +112,7 @@ impl RequestRecord {
             has_body: false,
             queued: None,
             queued_behind: None,
+            held: None,
             request_bytes: 0,
             pick: None,
             rejection: None,
@@ -128,6 +131,7 @@ impl RequestRecord {
         let queued = self.queued.map(|queued| queued.as_millis());
         pick.stats.queued_ms = queued.map(|queued| u64::try_from(queued).unwrap_or(u64::MAX));
         pick.stats.queued_behind = self.queued_behind;
+        pick.stats.held = self.held;
         pick
     }
 

@@ -25,6 +25,12 @@ pub enum Rejection {
     Shed,
     #[error("inference error: ResourceExhausted - {0}")]
     RateLimited(Box<RateLimitExceeded>),
+    /// Admission by working set could not hold the request any longer.
+    #[error(
+        "inference error: ResourceExhausted - the model servers' KV caches are full of other \
+         conversations; retry the same request to keep its position in the queue"
+    )]
+    Overloaded,
     /// The request requires a cache hit, and the best endpoint has none.
     #[error("inference error: PreconditionFailed - no decode worker has the requested KV cache")]
     NotCached,
@@ -80,7 +86,7 @@ impl Rejection {
             Self::BadBody(_) | Self::NoParser { .. } => Failure::BadRequest,
             Self::NotCached => Failure::PreconditionFailed,
             Self::BodyTooLarge { .. } => Failure::PayloadTooLarge,
-            Self::Shed | Self::RateLimited(_) => Failure::ResourceExhausted,
+            Self::Shed | Self::RateLimited(_) | Self::Overloaded => Failure::ResourceExhausted,
             Self::NoCandidates
             | Self::FilteredOut
             | Self::BodiesTooLarge { .. }
@@ -91,6 +97,11 @@ impl Rejection {
             Self::Late { .. } => Failure::DeadlineExceeded,
             Self::Queue(rejection) => rejection.failure(),
         }
+    }
+
+    /// Whether a queue or a rate limit rejected the request, so that no pick has recorded it.
+    pub(super) fn precedes_pick(&self) -> bool {
+        matches!(self, Self::Queue(_) | Self::RateLimited(_) | Self::Overloaded)
     }
 
     /// The `retry-after` header where a retry may help, and the rate limit headers.
@@ -108,6 +119,7 @@ impl Rejection {
         match self {
             Self::NoCandidates | Self::FilteredOut => Some("rejected-no-endpoints"),
             Self::RateLimited(_) => Some("rejected-tenant-limit"),
+            Self::Overloaded => Some("rejected-working-set"),
             Self::Queue(rejection) => Some(rejection.dropped_reason()),
             Self::BadBody(_)
             | Self::NoParser { .. }

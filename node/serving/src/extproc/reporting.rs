@@ -154,11 +154,14 @@ impl Reporter {
             let process = &self.service.process;
             process.unrouted.inc();
             process.last_unrouted.store(Some(Arc::new((clock::now(), Arc::clone(message)))));
-        } else if !matches!(rejection, Rejection::RateLimited(_) | Rejection::NotCached) {
-            // Rate limits and `if-available` reject on purpose, so they are not errors.
+        } else if !matches!(
+            rejection,
+            Rejection::RateLimited(_) | Rejection::NotCached | Rejection::Overloaded
+        ) {
+            // Rate limits and `if-available` reject on purpose, and overload has its own finding.
             self.service.streams.gateway_error(GatewayError::Rejected);
         }
-        if let Rejection::Queue(_) | Rejection::RateLimited(_) = rejection {
+        if rejection.precedes_pick() {
             self.service.recent_picks.push(record, None, &mut self.recent_picks);
         }
         self.log_rejection(rejection, &record.request_id);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use convoy_formats::{Api, UsageParser, response_id};
 use convoy_picking::{
     config::ValidConfig,
-    endpoints::{PoolEndpoint, RequestTracker, TOKENS_MIN},
+    endpoints::{LeaseTracker, PoolEndpoint, RequestTracker, TOKENS_MIN},
 };
 use convoy_proto::hot::{HeaderList, MetadataContext};
 
@@ -48,6 +48,8 @@ pub(super) struct ResponseObserver {
     prefill: Option<InFlightRequest>,
     /// Times the prefill and decode for the latency model.
     latency_tracker: Option<RequestTracker>,
+    /// Keeps the prompt in its endpoint's working set.
+    lease: Option<LeaseTracker>,
     /// `None` if the request was not seen here or has no body.
     pub(super) outcome: Option<OutcomeTracker>,
     /// `None` if the response's usage cannot be compared with the prediction.
@@ -145,6 +147,7 @@ impl ResponseObserver {
         Self {
             in_flight: Some(in_flight),
             latency_tracker: Some(tracker),
+            lease: picked.start_lease(sent_at),
             prefill,
             outcome: record.has_body.then(outcome),
             prediction: CachePrediction::new(request, picked, record),
@@ -166,6 +169,7 @@ impl ResponseObserver {
             evictable: None,
             prefill: None,
             latency_tracker: None,
+            lease: None,
             outcome: None,
             prediction: None,
             session_tokens: Vec::new(),
@@ -199,6 +203,11 @@ impl ResponseObserver {
         record.response.streaming =
             self.wants_stream || headers.text("content-type").is_some_and(is_streamed);
         self.follow_reroute(metadata, record, context);
+        if (failed || record.response.is_rerouted)
+            && let Some(lease) = self.lease.take()
+        {
+            lease.discard();
+        }
         if self.api == Api::Responses {
             let profiles = sessions::previous_response_profiles(&context.service.config.sessions);
             if let Some(prefixes) = &context.service.prefixes
@@ -333,9 +342,19 @@ impl ResponseObserver {
             if let Some(prediction) = &self.prediction {
                 prediction.record_usage(endpoint, record, service.view.token_lengths());
             }
+            // vLLM omits `cached_tokens` when it is 0.
+            let usage = record.response.usage;
+            let cached =
+                usage.cached_tokens.or(endpoint.state.cache.reports_cached_tokens().then_some(0));
+            if let (Some(lease), Some((prompt, cached))) =
+                (&mut self.lease, usage.prompt_tokens.zip(cached))
+            {
+                lease.on_usage(prompt, cached);
+            }
         }
         reporting::on_response_end(record, &self.recorder);
         self.in_flight = None;
+        self.lease = None;
         self.evictable = None;
     }
 
@@ -356,6 +375,9 @@ impl ResponseObserver {
         }
         if let Some(tracker) = &mut self.latency_tracker {
             tracker.stop_observing();
+        }
+        if let Some(lease) = self.lease.take() {
+            lease.stop_observing();
         }
         for in_flight in [self.in_flight.take(), self.prefill.take()].into_iter().flatten() {
             in_flight.endpoint.state.load.unobserved_request_sent(in_flight.tokens);

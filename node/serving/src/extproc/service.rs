@@ -6,7 +6,7 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
-use convoy_picking::config::ValidConfig;
+use convoy_picking::{config::ValidConfig, endpoints::View};
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 
 use super::{observation::ResponseObservation, recent_picks::RecentPicks, rejection::Rejection};
@@ -18,6 +18,7 @@ use crate::{
     queue::AdmissionQueue,
     rate_limit::RateLimiter,
     spans::Traces,
+    working_sets::{PoolWorkingSets, ReleaseContext},
 };
 
 /// State shared by all pools of the process.
@@ -45,6 +46,8 @@ pub struct PoolService {
     pub view: PublishedView,
     /// The pool's latency model.
     pub latency: PublishedLatency,
+    /// The model of the pool's working sets, and the requests that wait for room in them.
+    pub working_sets: PoolWorkingSets,
     /// The configuration, with its plugins.
     pub config: ValidConfig,
     /// Objectives (named priorities) and model rewrites.
@@ -116,6 +119,7 @@ impl PoolService {
             share: None,
             view,
             latency: PublishedLatency::default(),
+            working_sets: PoolWorkingSets::new(0),
             config,
             policies: PublishedPolicies::default(),
             prefixes: None,
@@ -127,6 +131,21 @@ impl PoolService {
             recent_picks: RecentPicks::default(),
             requests: RequestMetrics::register(registry),
         }
+    }
+
+    /// Updates the model of the working sets, and releases the held requests that fit.
+    pub fn update_working_sets(&self, now: Instant) {
+        let has_admission = self.config.working_set_admission.is_some();
+        self.working_sets.update(&self.release_context(&self.view.load(), now), has_admission);
+    }
+
+    pub(super) fn release_context<'a>(
+        &'a self,
+        view: &'a View,
+        now: Instant,
+    ) -> ReleaseContext<'a> {
+        let (latency, load_age_max) = (self.latency.load(), self.options.load_age_max);
+        ReleaseContext { view, latency, load_age_max, flow_control: self.queue.as_ref(), now }
     }
 
     /// Counts a stream until [`Self::stream_closed`], or rejects it at the stream limit.

@@ -13,14 +13,17 @@ use tokio::sync::mpsc;
 pub enum QueueVerdict {
     /// The request may proceed to its pick.
     Released(DispatchPermit),
+    /// The request was held for lack of room in the working sets, and its pick may now succeed.
+    /// Under flow control, it has a permit like a released one.
+    TryAgain { is_first: bool, permit: Option<DispatchPermit> },
     /// The request timed out in the queue.
     Expired { pool_is_empty: bool },
     /// The request was in flight, and must be aborted to free capacity for another.
     Evicted,
 }
 
-/// The connection and stream that receive a verdict. A stream is queued and evicted at most once
-/// each, so the unbounded channel holds at most two messages per stream.
+/// The connection and stream that receive a verdict. A stream waits for one verdict at a time, so
+/// the unbounded channel holds at most two messages per stream.
 #[derive(Clone, Debug)]
 pub struct ReplyAddress {
     pub connection: mpsc::UnboundedSender<(StreamId, QueueVerdict)>,
@@ -46,7 +49,7 @@ impl Drop for DispatchPermit {
 }
 
 impl ReplyAddress {
-    pub(super) fn send(self, verdict: QueueVerdict) {
+    pub(crate) fn send(self, verdict: QueueVerdict) {
         // If the connection is closed, the verdict is dropped, which releases its permit.
         drop(self.connection.send((self.stream, verdict)));
     }

@@ -10,12 +10,12 @@ use convoy_picking::{
     scheduling::{PickContext, Subset},
 };
 
-use super::{Exchange, Flow, StreamError};
+use super::{Exchange, Flow, Holding, StreamError};
 use crate::{
     extproc::{
         incoming_request::IncomingRequest,
         pick,
-        protocol::NextAction,
+        protocol::{NextAction, ProtocolState},
         record::RequestRecord,
         rejection::{QueueRejection, Rejection},
         thread_context::ThreadContext,
@@ -41,6 +41,9 @@ impl Exchange {
         context: &mut ThreadContext,
         now: Instant,
     ) -> Flow {
+        if let Some(Holding::Due(not_admitted)) = self.holding.take().map(|holding| *holding) {
+            return self.hold(not_admitted, address, context, now);
+        }
         let ThreadContext { service, prompt, .. } = context;
         let (Some(queue), Some(request)) = (&service.queue, &self.request) else {
             return Flow::Open;
@@ -78,8 +81,14 @@ impl Exchange {
         }
     }
 
+    /// Whether the request waits for a verdict, from flow control or for room in the working sets.
     pub fn is_queued(&self) -> bool {
-        self.queued.is_some()
+        self.queued.is_some() || self.holding.is_some()
+    }
+
+    /// Takes the request out of whichever queue it is in.
+    pub(super) fn stop_waiting(&mut self) {
+        (self.queued, self.holding) = (None, None);
     }
 
     /// Whether the request is in flight and may be evicted.
@@ -105,14 +114,22 @@ impl Exchange {
         now: Instant,
     ) -> Result<Flow, StreamError> {
         let was_waiting = self.is_queued();
+        self.record_hold(now);
         if let Some(QueueEntry { queued, since, .. }) = self.queued.take() {
             self.record.queued = Some(now.saturating_duration_since(since));
             self.record.queued_behind = Some(queued.behind);
         }
         let rejection = match verdict {
             QueueVerdict::Evicted => return Ok(self.evict(context)),
-            QueueVerdict::Released(_) | QueueVerdict::Expired { .. } if !was_waiting => {
-                return Ok(Flow::Open);
+            _ if !was_waiting => return Ok(Flow::Open),
+            QueueVerdict::TryAgain { is_first, permit: _permit } => {
+                if let Some(held) = self.held() {
+                    held.is_first = is_first;
+                }
+                return self.reply(NextAction::Pick, Vec::new(), context, now);
+            }
+            QueueVerdict::Expired { pool_is_empty: false } if self.holding.is_some() => {
+                return Ok(self.reject(Rejection::Overloaded, context));
             }
             // The permit reserves capacity until the pick has counted the request as in flight.
             QueueVerdict::Released(_permit) => {
@@ -157,9 +174,15 @@ impl Exchange {
     }
 }
 
-/// Fixes the subset of a request that is about to be queued. A subset that includes every ready
-/// endpoint is dropped, because the endpoints may be replaced during the wait.
-pub(super) fn freeze_subset(request: &mut IncomingRequest, context: &ThreadContext) {
+/// Frees the read buffers that a request pins, and fixes its subset. A subset that includes every
+/// ready endpoint is dropped, because the endpoints may be replaced during the wait.
+pub(super) fn prepare_to_wait(
+    request: &mut IncomingRequest,
+    protocol: &mut ProtocolState,
+    context: &ThreadContext,
+) {
+    request.detach_headers();
+    protocol.detach_body();
     let view = context.service.view.load();
     let ready = || view.members.iter().filter(|member| member.ready);
     let is_allowed =

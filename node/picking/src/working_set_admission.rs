@@ -1,0 +1,194 @@
+//! Admission by working set: a thrashing pool takes on only the conversations that its KV caches
+//! can keep.
+//!
+//! Once the agents' contexts exceed the caches, LRU evicts each one shortly before it returns, and
+//! no choice of endpoint helps. The remedy is Denning's load control: some agents wait, so that the
+//! others hit. With W an endpoint's working set including the request, and C its capacity:
+//!
+//! | request | may go to |
+//! |---|---|
+//! | a running conversation | its endpoint, if W ≤ C. Otherwise it is paused, and waits like a new one |
+//! | a new or paused conversation | any endpoint where W ≤ 0.9 C, when it is first in the queue |
+//! | a small request, or a chat | any endpoint, at once |
+//!
+//! The tenth that is left is for the running conversations to grow into. Small requests, such as
+//! those of sub-agents, and chats would wait for minutes to save little. They count in W, so they
+//! delay the next admission instead.
+//!
+//! The rule applies only while [`WorkingSetModel::limits_admission`] is set.
+//!
+//! Source: Denning, "Thrashing: its causes and prevention", AFIPS Fall Joint Computer Conference,
+//! 1968.
+
+mod queue;
+
+use std::time::Duration;
+
+use convoy_endpoint_state::working_set::{LeaseState, Relatives, WorkingSet};
+
+pub use self::queue::{
+    HeldPrompt, HeldSummary, HoldQueue, HoldRank, HoldTicket, QueueChange, QueuePosition,
+};
+#[cfg(doc)]
+use crate::endpoints::WorkingSetModel;
+use crate::{
+    endpoints::Fingerprint,
+    scheduling::{Candidate, PickContext},
+};
+
+/// The share of the capacity up to which conversations are admitted.
+const ADMITTED_FILL_MAX: f64 = 0.9;
+
+/// A request is small if it adds less than this share of a typical conversation.
+const SMALL_SHARE: f64 = 1.0 / 8.0;
+
+/// The conversations of an application that are needed to recognise it as a chat.
+const RELATIVES_MIN: u32 = 8;
+
+/// The parameters of the plugin `working-set-admission`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AdmissionSettings {
+    /// How long a request is held before it is rejected; `None` for no limit.
+    pub wait_max: Option<Duration>,
+}
+
+impl Default for AdmissionSettings {
+    /// Envoy resets a stream that has been idle for five minutes.
+    fn default() -> Self {
+        Self { wait_max: Some(Duration::from_mins(4)) }
+    }
+}
+
+/// A request that asks for admission.
+#[derive(Clone, Copy, Debug)]
+pub struct Applicant<'a> {
+    pub prompt: &'a Fingerprint,
+    /// Whether no held request comes before it.
+    pub is_first: bool,
+    /// Whether a request of higher priority is waiting for room, so that it must give up its own.
+    pub must_yield: bool,
+}
+
+impl Applicant<'_> {
+    /// Fills `admitted` with the `candidates` that the request may go to now.
+    pub fn admit(
+        &self,
+        context: &PickContext<'_>,
+        candidates: &[Candidate],
+        admitted: &mut Vec<Candidate>,
+    ) {
+        admitted.clear();
+        let mut is_known_agent = false;
+        for (candidate, set) in working_sets(context, candidates) {
+            let conversation = self.conversation(context, candidate, set);
+            is_known_agent |= conversation != Conversation::New;
+            let is_admitted = match conversation {
+                Conversation::Running => !self.must_yield && self.may_stay(set, context),
+                Conversation::Paused | Conversation::New => {
+                    self.is_first && self.fits(set, context)
+                }
+            };
+            if is_admitted {
+                admitted.push(candidate);
+            }
+        }
+        if admitted.is_empty() && !is_known_agent && self.is_exempt(context, candidates) {
+            let fitting =
+                working_sets(context, candidates).filter(|(_, set)| self.fits(set, context));
+            admitted.extend(fitting.map(|(candidate, _)| candidate));
+            if admitted.is_empty() {
+                admitted.extend(candidates);
+            }
+        }
+    }
+
+    /// Pauses the conversation of a request that is held, so that the others can go on. Returns the
+    /// tokens that admitting it would add to a working set.
+    pub fn pause(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> u32 {
+        for (_, set) in working_sets(context, candidates) {
+            let earlier = set.earlier_turn(self.prompt, context.now);
+            if earlier.is_some_and(|earlier| earlier.state == LeaseState::Held) {
+                set.pause(self.prompt, context.now);
+            }
+        }
+        self.added_tokens(context, candidates)
+    }
+
+    fn conversation(
+        &self,
+        context: &PickContext<'_>,
+        candidate: Candidate,
+        set: &WorkingSet,
+    ) -> Conversation {
+        let Some(earlier) = set.earlier_turn(self.prompt, context.now) else {
+            return Conversation::New;
+        };
+        let tokens = self.prompt.tokens();
+        let cached = context.prompt.map_or(0, |prompt| prompt.matched_tokens(candidate));
+        match earlier.state {
+            LeaseState::Held => Conversation::Running,
+            // Holding a conversation that is still cached would only turn its hit into a miss.
+            LeaseState::Expired if cached >= tokens / 4 * 3 => Conversation::Running,
+            LeaseState::Expired => Conversation::New,
+            LeaseState::Paused => Conversation::Paused,
+        }
+    }
+
+    /// Whether a running conversation may go on. One that is most of the working set always may,
+    /// since no room would ever be enough for it.
+    fn may_stay(&self, set: &WorkingSet, context: &PickContext<'_>) -> bool {
+        let added = set.added_tokens(self.prompt, context.now);
+        let is_largest = u64::from(self.prompt.tokens() - added) * 2 > set.tokens();
+        is_largest || set.fill_with(added.into()).is_none_or(|fill| fill <= 1.0)
+    }
+
+    /// Whether there is room for a new conversation. A prompt needs half of the capacity at most, so
+    /// that a very long one gets its turn, too.
+    fn fits(&self, set: &WorkingSet, context: &PickContext<'_>) -> bool {
+        let Some(capacity) = set.capacity_tokens() else { return true };
+        let added = u64::from(set.added_tokens(self.prompt, context.now)).min(capacity / 2);
+        set.fill_with(added).is_none_or(|fill| fill <= ADMITTED_FILL_MAX)
+    }
+
+    /// Whether the request is small, or begins like conversations that rarely return.
+    fn is_exempt(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> bool {
+        let small_tokens = SMALL_SHARE * context.working_sets.context_tokens;
+        if f64::from(self.added_tokens(context, candidates)) < small_tokens {
+            return true;
+        }
+        let mut all = Relatives::default();
+        for (_, set) in working_sets(context, candidates) {
+            let relatives = set.relatives(self.prompt, context.now);
+            all.conversations += relatives.conversations;
+            all.returned += relatives.returned;
+        }
+        all.conversations >= RELATIVES_MIN && all.returned * 4 < all.conversations
+    }
+
+    /// The fewest tokens that the request would add to the working set of any candidate.
+    fn added_tokens(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> u32 {
+        let sets = working_sets(context, candidates);
+        let added = sets.map(|(_, set)| set.added_tokens(self.prompt, context.now)).min();
+        added.unwrap_or(self.prompt.tokens())
+    }
+}
+
+/// What a request's conversation is to one endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Conversation {
+    Running,
+    Paused,
+    New,
+}
+
+fn working_sets<'a>(
+    context: &'a PickContext<'a>,
+    candidates: &'a [Candidate],
+) -> impl Iterator<Item = (Candidate, &'a WorkingSet)> {
+    candidates.iter().filter_map(|&candidate| {
+        Some((candidate, &context.member(candidate)?.endpoint.state.working_set))
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,247 @@
+//! Holds requests, and tells their connections when to try the pick again or to give up.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use convoy_picking::{
+    endpoints::{Fingerprint, PoolLatency, View},
+    scheduling::{Candidates, PickContext},
+    working_set_admission::{Applicant, HeldPrompt, HoldTicket},
+};
+use convoy_proto::hot::HeaderList;
+use convoy_runtime::clock;
+
+use super::{HoldState, PoolWorkingSets};
+use crate::queue::{AdmissionQueue, EnqueueError, QueueVerdict, ReplyAddress};
+
+/// How often all held requests are examined. One that is not first may go, too, once another
+/// request of its conversation has been admitted.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time between two picks of a request, if the first found room only where filters forbid it.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A request that was not admitted.
+#[derive(Debug)]
+pub struct RequestToHold {
+    pub prompt: Arc<Fingerprint>,
+    pub held: HeldPrompt,
+    pub bytes: u64,
+    /// When it is rejected; `None` for never.
+    pub deadline: Option<Instant>,
+    /// Where its verdicts are sent.
+    pub address: ReplyAddress,
+}
+
+/// The pool as it is now, which decides what can be released.
+#[derive(Clone, Copy, Debug)]
+pub struct ReleaseContext<'a> {
+    pub view: &'a View,
+    pub latency: PoolLatency,
+    pub load_age_max: Duration,
+    /// The queue of flow control, whose limits released requests must respect.
+    pub flow_control: Option<&'a AdmissionQueue>,
+    pub now: Instant,
+}
+
+/// Guard for a held request. Dropping it removes the request, whose position is remembered.
+#[derive(Debug)]
+pub struct HeldRequest {
+    sets: PoolWorkingSets,
+    ticket: HoldTicket,
+    /// When this request was held, and when its prompt was first, perhaps before a retry.
+    pub since: Instant,
+    pub first_since: Instant,
+    /// The requests that all replicas held at that time.
+    pub behind: u64,
+    /// Whether it was released as the first of them.
+    pub is_first: bool,
+}
+
+/// How holding a request has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HoldOutcome {
+    Admitted,
+    /// It waited for too long, and was rejected.
+    Expired,
+    /// Its client disconnected, or its replica or pool went away.
+    Cancelled,
+    /// It was rejected at once, because held requests use too much memory.
+    Overflowed,
+}
+
+impl HoldOutcome {
+    pub const ALL: [Self; 4] = [Self::Admitted, Self::Expired, Self::Cancelled, Self::Overflowed];
+}
+
+#[derive(Debug)]
+pub(super) struct Waiter {
+    request: RequestToHold,
+    state: WaiterState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WaiterState {
+    /// It may be released from this time on.
+    Waiting(Instant),
+    /// Its connection has been told to pick.
+    Released,
+    /// Its connection has been told to reject it.
+    Expired,
+}
+
+impl PoolWorkingSets {
+    /// Holds a request, unless the held bodies would then exceed `bytes_max`. Even in that case it
+    /// gets a position for its retry.
+    pub fn hold(
+        &self,
+        request: RequestToHold,
+        bytes_max: u64,
+        now: Instant,
+    ) -> Result<HeldRequest, EnqueueError> {
+        self.change(now, |state| {
+            let (behind, held, bytes) = (state.queue.total().requests, request.held, request.bytes);
+            let ticket =
+                state.queue.push(held, Waiter { request, state: WaiterState::Waiting(now) }, now);
+            let is_closed = self.0.is_closed.load(Relaxed);
+            if is_closed || state.bytes.saturating_add(bytes) > bytes_max {
+                state.queue.remove(ticket, now);
+                self.count(if is_closed {
+                    HoldOutcome::Cancelled
+                } else {
+                    HoldOutcome::Overflowed
+                });
+                let full = EnqueueError::Full { pool_is_empty: false };
+                return Err(if is_closed { EnqueueError::Closed } else { full });
+            }
+            state.bytes += bytes;
+            let first_since = state.queue.held_since(ticket).unwrap_or(now);
+            Ok(HeldRequest {
+                sets: self.clone(),
+                ticket,
+                since: now,
+                first_since,
+                behind,
+                is_first: false,
+            })
+        })
+    }
+
+    /// Stops holding further requests, at shutdown.
+    pub fn close(&self) {
+        self.0.is_closed.store(true, Relaxed);
+    }
+
+    /// Rejects the requests that are held here, because the pool was removed.
+    pub fn reject_all(&self, now: Instant) {
+        self.close();
+        self.change(now, |state| {
+            for (_, _, waiter) in state.queue.iter_mut() {
+                waiter.send(QueueVerdict::Expired { pool_is_empty: true }, WaiterState::Released);
+            }
+        });
+    }
+
+    /// Releases the requests that a pick would admit now, and expires those that are overdue.
+    pub(super) fn release(&self, pool: &ReleaseContext<'_>) {
+        let (mut candidates, headers) = (Candidates::default(), HeaderList::default());
+        let context = PickContext {
+            latency: pool.latency,
+            working_sets: self.model(),
+            ..PickContext::new(pool.view, pool.now, pool.load_age_max, &headers)
+        };
+        self.change(pool.now, |state| {
+            let is_sweep = state.sweep_if_due(pool.now);
+            let first = state.queue.first();
+            let mut admitted = Vec::new();
+            for (ticket, priority, waiter) in state.queue.iter_mut() {
+                let WaiterState::Waiting(from) = waiter.state else { continue };
+                if waiter.request.deadline.is_some_and(|deadline| deadline <= pool.now) {
+                    waiter
+                        .send(QueueVerdict::Expired { pool_is_empty: false }, WaiterState::Expired);
+                    continue;
+                }
+                let is_first = first == Some(ticket);
+                let is_due = is_first || is_sweep || !context.working_sets.limits_admission;
+                if !is_due || pool.now < from {
+                    continue;
+                }
+                candidates.find_serving(pool.view, None, pool.now, pool.load_age_max);
+                let (prompt, must_yield) = (&*waiter.request.prompt, self.must_yield(priority));
+                let applicant = Applicant { prompt, is_first, must_yield };
+                applicant.admit(&context, candidates.preferred(), &mut admitted);
+                if admitted.is_empty() && context.working_sets.limits_admission {
+                    continue;
+                }
+                // Under flow control, the request takes a place in the pool like any other.
+                let permit =
+                    match pool.flow_control.map(|queue| queue.try_dispatch(priority, pool.now)) {
+                        Some(None) => continue,
+                        permit => permit.flatten(),
+                    };
+                waiter.send(QueueVerdict::TryAgain { is_first, permit }, WaiterState::Released);
+            }
+        });
+    }
+
+    fn count(&self, outcome: HoldOutcome) {
+        if let Some(count) = self.0.outcomes.get(outcome as usize) {
+            count.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+impl HeldRequest {
+    /// Goes back to waiting, because the pick did not admit the request after all.
+    pub fn wait_again(&self, now: Instant) {
+        self.sets.change(now, |state| {
+            if let Some(waiter) = state.queue.get_mut(self.ticket) {
+                waiter.state = WaiterState::Waiting(now + RETRY_INTERVAL);
+            }
+        });
+    }
+
+    /// Ends the wait once the request has its lease, and releases the next one if that fits, too.
+    pub fn admitted(self, pool: &ReleaseContext<'_>) {
+        self.sets.change(pool.now, |state| {
+            state.bytes -= state.queue.admit(self.ticket).map_or(0, |waiter| waiter.request.bytes);
+        });
+        self.sets.count(HoldOutcome::Admitted);
+        if self.is_first {
+            self.sets.release(pool);
+        }
+    }
+}
+
+impl Drop for HeldRequest {
+    fn drop(&mut self) {
+        let now = clock::now();
+        self.sets.change(now, |state| {
+            let Some(waiter) = state.queue.remove(self.ticket, now) else { return };
+            state.bytes -= waiter.request.bytes;
+            let is_expired = waiter.state == WaiterState::Expired;
+            self.sets.count(if is_expired { HoldOutcome::Expired } else { HoldOutcome::Cancelled });
+        });
+    }
+}
+
+impl HoldState {
+    /// Prunes the queue and returns true, if [`SWEEP_INTERVAL`] has passed since the last time.
+    fn sweep_if_due(&mut self, now: Instant) -> bool {
+        let is_due = self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL);
+        if is_due {
+            self.swept_at = Some(now);
+            self.queue.prune(now);
+        }
+        is_due
+    }
+}
+
+impl Waiter {
+    fn send(&mut self, verdict: QueueVerdict, next: WaiterState) {
+        self.request.address.clone().send(verdict);
+        self.state = next;
+    }
+}
