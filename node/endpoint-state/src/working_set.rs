@@ -167,7 +167,7 @@ impl WorkingSet {
         let others_tokens = earlier.shared_tokens(prompt) - own_tokens;
         let own =
             table.neighbours(prompt).take_while(|it| it.shared_tokens(prompt) > others_tokens);
-        for Neighbour { lease, .. } in own.chain([earlier]) {
+        for Neighbour { lease, .. } in own.filter(|it| it.is_extended()).chain([earlier]) {
             if lease.used_until_ms() <= now_ms && lease.pause() {
                 self.has_changes.store(true, Relaxed);
             }

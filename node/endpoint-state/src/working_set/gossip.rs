@@ -143,8 +143,9 @@ fn apply(set: &WorkingSet, message: &replica::Lease, sent_at: Instant) {
     };
     if let Some(known) = set.table.load().leases().find(|lease| lease.id == message.id) {
         known.merge(version);
-        if version.is_paused {
-            set.recount(sent_at);
+        if version.is_paused && known.version().is_paused {
+            // This replica may still have an earlier turn's lease, which the sender has replaced.
+            set.pause(&known.prompt, sent_at);
         }
     } else if let Some(prompt) =
         Fingerprint::from_marks(&message.marks, message.block_tokens, message.tokens)

@@ -50,7 +50,7 @@ impl Neighbour<'_> {
     }
 
     /// Whether the other prompt repeats all of this lease's.
-    fn is_extended(self) -> bool {
+    pub(super) fn is_extended(self) -> bool {
         self.common_marks == self.lease.prompt.marks.len()
     }
 }
