@@ -147,6 +147,11 @@ impl WorkingSet {
         })
     }
 
+    /// The length of the longest prefix that `prompt` has in common with any lease.
+    pub fn common_tokens(&self, prompt: &Fingerprint) -> u32 {
+        self.table.load().neighbours(prompt).next().map_or(0, |it| it.shared_tokens(prompt))
+    }
+
     /// Counts conversations with the same first block as `prompt`, which typically come from the
     /// same application. Those that may still have their second turn are left out.
     pub fn relatives(&self, prompt: &Fingerprint, now: Instant) -> Relatives {

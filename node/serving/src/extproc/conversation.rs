@@ -40,6 +40,15 @@ impl Conversation {
         });
         let earlier =
             turns.max_by_key(|(_, turn)| (turn.repeated_tokens, std::cmp::Reverse(turn.idle_for)));
+        // An endpoint with one conversation cannot tell a long system prompt from a context whose end
+        // was rewritten. One with several can, and does not take the prompt for a later turn.
+        let earlier = earlier.filter(|(_, turn)| {
+            let mut sets = view.members.iter().map(|member| &member.endpoint.state.working_set);
+            !sets.any(|set| {
+                set.common_tokens(&fingerprint) >= turn.repeated_tokens
+                    && set.earlier_turn(&fingerprint, now).is_none()
+            })
+        });
         Some(Self { prompt: Arc::new(fingerprint), hash: prompt.hashes.last()?.get(), earlier })
     }
 
