@@ -145,9 +145,12 @@ impl Applicant<'_> {
     /// Whether there is room for a new conversation. A prompt needs half of the capacity at most, so
     /// that a very long one gets its turn, too.
     fn fits(&self, set: &WorkingSet, context: &PickContext<'_>) -> bool {
-        let Some(capacity) = set.capacity_tokens() else { return true };
-        let added = u64::from(set.added_tokens(self.prompt, context.now)).min(capacity / 2);
-        set.fill_with(added).is_none_or(|fill| fill <= ADMITTED_FILL_MAX)
+        // A server that has not reported its size yet must not get all held requests at once.
+        #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 tokens")]
+        let (tokens, own) = (set.tokens() as f64, set.capacity_tokens().map(|it| it as f64));
+        let Some(capacity) = own.or(context.working_sets.capacity_tokens) else { return true };
+        let added = f64::from(set.added_tokens(self.prompt, context.now)).min(capacity / 2.0);
+        tokens + added <= ADMITTED_FILL_MAX * capacity
     }
 
     /// Whether the request is small, or begins like conversations that rarely return.
