@@ -30,7 +30,13 @@ async fn run(pools: PublishedPools) {
         let mut previous = std::mem::take(&mut estimators);
         for pool in pools.load().served().iter().map(|pool| &pool.service) {
             let (name, mut estimator) = match previous.remove_entry(&pool.name) {
-                Some((name, (estimator, _))) => (name, estimator),
+                Some((name, (estimator, working_sets))) => {
+                    // The pool may have been removed and created again since the last tick.
+                    if !working_sets.is_same(&pool.working_sets) {
+                        working_sets.reject_all(clock::now());
+                    }
+                    (name, estimator)
+                }
                 None => (pool.name.clone(), LatencyEstimator::default()),
             };
             let current = estimator.update(pool.view.load().observed(), clock::now());

@@ -102,6 +102,11 @@ impl PoolWorkingSets {
         }))
     }
 
+    /// Whether `other` is a clone of this.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     pub fn model(&self) -> WorkingSetModel {
         **self.0.model.load()
     }

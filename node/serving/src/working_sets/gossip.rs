@@ -49,10 +49,10 @@ impl PoolWorkingSets {
                         position: position.number,
                         waited_ms: millis(position.since, now),
                         expires_in_ms: millis(now, position.expires_at),
-                    })
+                    });
                 }
                 QueueChange::Turn { tenant, turn } => {
-                    message.turns.push(TenantTurn { tenant, turn })
+                    message.turns.push(TenantTurn { tenant, turn });
                 }
             }
         }

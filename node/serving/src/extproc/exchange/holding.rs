@@ -38,7 +38,7 @@ impl Exchange {
         let (service, record) = (&context.service, &self.record);
         let band = service.config.flow_control.as_ref().map(|flow| flow.band(record.priority));
         let is_fair = band.is_some_and(|band| band.fairness != Fairness::None);
-        let configured = service.config.working_set_admission.and_then(|it| it.wait_max);
+        let configured = service.config.working_set_admission.unwrap_or_default().wait_max;
         let wait_max = self.request.as_ref().and_then(|request| request.wait_max());
         let request = RequestToHold {
             prompt: conversation.prompt,
@@ -49,11 +49,9 @@ impl Exchange {
                 tokens: added_tokens,
             },
             bytes: record.request_bytes,
-            deadline: configured
-                .into_iter()
-                .chain(wait_max)
-                .min()
-                .and_then(|it| now.checked_add(it)),
+            deadline: configured.into_iter().chain(wait_max).min().and_then(|it| {
+                now.checked_add(it.saturating_sub(record.queued.unwrap_or_default()))
+            }),
             address,
         };
         match service.working_sets.hold(request, service.process.resources.held_bytes_max(), now) {
