@@ -166,3 +166,63 @@ fn the_autoscaler_grows_at_once_and_shrinks_after_five_minutes() {
     assert_eq!(ready_after(330, 1.0, 0.0), [8, 8]);
     assert_eq!(ready_after(345, 1.0, 0.0), [2, 2]);
 }
+
+/// An agent whose miss takes half a second of prefill, and whose hit takes almost none.
+const LONG_CONTEXT: SyntheticConversation = SyntheticConversation {
+    turns: 300,
+    first_prompt_tokens: 16_384,
+    new_tokens_per_turn: 2,
+    output_tokens: 5,
+    ..CONVERSATION
+};
+
+/// One server whose cache has room for four such agents.
+fn small_cache() -> Settings {
+    let (preset, cache_tokens) = (EnginePreset::Dense8b, Some(80_000));
+    Settings { duration: seconds(120), preset, cache_tokens, ..small_pool() }
+}
+
+/// Compares the built-in configuration and the cost alone, with twice as many agents as fit.
+fn check_that_admission_prevents_thrashing(settings: &Settings) {
+    let trace = Trace::synthetic(&[LONG_CONTEXT]);
+    let configuration = Some(
+        "{apiVersion: llm-d.ai/v1alpha1, kind: EndpointPickerConfig, plugins: [{type: cost-scorer}]}",
+    );
+    let without = Run { configuration, ..Run::new(&trace, &small_cache(), 8) }.simulate().unwrap();
+    let with = Run::new(&trace, settings, 8).simulate().unwrap();
+    assert!(with.hit_rate > without.hit_rate + 0.4, "{with:?} {without:?}");
+    assert!(with.turns_per_s > 1.3 * without.turns_per_s, "{with:?} {without:?}");
+    assert_eq!(with.abandoned, 0);
+}
+
+#[test]
+fn admission_keeps_an_overloaded_pool_from_thrashing() {
+    check_that_admission_prevents_thrashing(&small_cache());
+}
+
+#[test]
+fn admission_holds_across_replicas_and_their_restarts() {
+    check_that_admission_prevents_thrashing(&Settings {
+        replicas: 3,
+        restarts: true,
+        ..small_cache()
+    });
+}
+
+#[test]
+fn nothing_is_held_while_agents_hit_in_a_cache_that_is_larger_than_reported() {
+    let trace = Trace::synthetic(&[SyntheticConversation { pause: seconds(3), ..LONG_CONTEXT }]);
+    let (cache_tokens, claimed_tokens) = (Some(200_000), Some(40_000));
+    let settings =
+        Settings { duration: seconds(60), cache_tokens, claimed_tokens, ..small_cache() };
+    let report = Run::new(&trace, &settings, 8).simulate().unwrap();
+    assert!(report.queued_turns == 0 && report.hit_rate > 0.9, "{report:?}");
+}
+
+#[test]
+fn prompts_without_reuse_are_never_held() {
+    let trace = Trace::synthetic(&[SyntheticConversation { turns: 1, ..LONG_CONTEXT }]);
+    let settings = Settings { duration: seconds(60), ..small_cache() };
+    let report = Run::new(&trace, &settings, 8).simulate().unwrap();
+    assert!(report.queued_turns == 0 && report.prefill_utilization > 0.8, "{report:?}");
+}

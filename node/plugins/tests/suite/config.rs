@@ -9,6 +9,7 @@ mod saturation;
 mod sessions;
 mod stages;
 mod well_known;
+mod working_sets;
 
 use convoy_picking::{
     config::{ConfigError, ConfigSource, MetricsConfig, Overrides, PrefixIndex, ValidConfig, load},
