@@ -50,10 +50,12 @@ impl Replica {
 
 /// Sends every replica's changes to all others, and returns their working sets in blocks.
 fn gossip<const N: usize>(replicas: &mut [Replica; N]) -> [u64; N] {
-    for from in 0..N {
-        replicas[from].endpoint.refresh();
-        let changes = replicas[from].changes();
-        (0..N).filter(|&to| to != from).for_each(|to| replicas[to].receive(&changes));
+    let changes = replicas.each_mut().map(|replica| {
+        replica.endpoint.refresh();
+        replica.changes()
+    });
+    for (from, changes) in changes.iter().enumerate() {
+        (0..N).filter(|&to| to != from).for_each(|to| replicas[to].receive(changes));
     }
     replicas.each_ref().map(|replica| replica.endpoint.blocks())
 }
