@@ -81,7 +81,9 @@ impl LeaseTracker {
             return None;
         }
         set.has_changes.store(true, Relaxed);
-        returned.into_iter().for_each(|counts| set.reuse.record(counts));
+        if let Some(counts) = returned {
+            set.reuse.record(counts);
+        }
         Some(Self { endpoint: Arc::clone(endpoint), lease, check, ends_in_ms: 0, clock })
     }
 

@@ -102,7 +102,7 @@ pub(super) fn pick(
         random: random.u64(..),
         ..PickContext::new(&view, now, service.options.load_age_max, &request.headers)
     };
-    let steps = PickSteps::new(request, &service, prompt, context, candidates.preferred(), waited);
+    let steps = PickSteps::new(request, &service, prompt, &context, candidates.preferred(), waited);
     let picked = match steps.pick_best(record.target_model(), random, scheduling, &mut pick) {
         Ok(picked) => Ok(picked),
         Err(Unpicked::Rejected(rejection)) => Err(rejection),
@@ -111,18 +111,18 @@ pub(super) fn pick(
     pick.took = clock::now().saturating_duration_since(started_at);
     record.pick = Some(with_outcome(pick, picked.as_ref()));
     let decision = service.config.scheduler.decision(scheduling);
-    let scores = decision.map(|decision| PickScores { decision, context: steps.context });
+    let scores = decision.map(|decision| PickScores { decision, context: &steps.context });
     let endpoint = picked.as_ref().ok().map(|picked| &*picked.endpoint);
     reporter.on_pick(record, endpoint, Some(scheduling), scores);
     Ok(picked?)
 }
 
-fn with_outcome(pick: PickRecord, picked: Result<&PickedEndpoint, &Rejection>) -> PickRecord {
-    let outcome = match picked {
+fn with_outcome(mut pick: PickRecord, picked: Result<&PickedEndpoint, &Rejection>) -> PickRecord {
+    pick.outcome = match picked {
         Ok(picked) => PickOutcome::Picked(picked.endpoint.key.address),
         Err(rejection) => PickOutcome::Rejected(rejection.clone()),
     };
-    PickRecord { outcome, ..pick }
+    pick
 }
 
 /// The prefill time of `request` at the endpoint that has most of its prompt cached.
@@ -189,7 +189,7 @@ impl<'a> PickSteps<'a> {
         request: &'a IncomingRequest,
         service: &'a PoolService,
         scratch: &'a PromptScratch,
-        context: PickContext<'a>,
+        context: &PickContext<'a>,
         candidates: &'a [Candidate],
         waited: Waited,
     ) -> Self {
@@ -212,7 +212,7 @@ impl<'a> PickSteps<'a> {
             latency: service.latency.load(),
             working_sets,
             is_new_conversation: conversation.as_ref().is_some_and(Conversation::is_new),
-            ..context
+            ..*context
         };
         Self { request, service, view, lookup, context, candidates, conversation, waited }
     }

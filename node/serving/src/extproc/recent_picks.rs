@@ -196,7 +196,7 @@ fn copy_truncated(name: &str, into: &mut String) {
 #[derive(Clone, Copy)]
 pub(super) struct PickScores<'p> {
     pub(super) decision: Decision<'p>,
-    pub(super) context: PickContext<'p>,
+    pub(super) context: &'p PickContext<'p>,
 }
 
 impl PickScores<'_> {
