@@ -291,7 +291,7 @@ impl Gossiper {
         // Most peers are at the same cursor, so an encoded frame is reused.
         let mut encoded: Vec<(Cursor, Cursor, Bytes)> = Vec::new();
         let mut served = Vec::with_capacity(self.streams.len());
-        let pools = self.parts.handle.pools().map(|pools| pools.load());
+        let pools = self.parts.handle.pools().map(convoy_serving::pools::PublishedPools::load);
         for stream in &mut self.streams {
             // A replica may be connected at two addresses, and receives gossip at one.
             if served.contains(&stream.to.start) {
