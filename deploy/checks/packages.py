@@ -26,6 +26,7 @@ GO = {
     ROUTER: "config/crd/bases/*.yaml",
     "istio.io/api@v1.32.0": "kubernetes/customresourcedefinitions.gen.yaml",
     "github.com/cert-manager/cert-manager@v1.21.3": "deploy/crds/cert-manager.io_*.yaml",
+    "github.com/kedacore/keda/v2@v2.17.2": "config/crd/bases/keda.sh_scaledobjects.yaml",
 }
 
 # Those that are published as declarations of TypeScript alone.

@@ -36,7 +36,7 @@ static_resources:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor
               grpc_service: {envoy_grpc: {cluster_name: convoy, authority: convoy}}
-              # The pick needs the complete request body, which may take longer than the default of 200 ms.
+              # The pick needs the complete request body, and a request may be held for minutes. The default is 200 ms.
               message_timeout: 1000s
               processing_mode:
                 request_header_mode: SEND

@@ -4,6 +4,7 @@ kind: EndpointPickerConfig
 plugins:
 - {type: file-discovery, parameters: {path: endpoints.yaml, watchFile: true}}
 - type: cost-scorer
+- type: working-set-admission
 schedulingProfiles:
 - name: default
   plugins:

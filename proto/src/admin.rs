@@ -5,5 +5,6 @@
 mod picks;
 mod queue;
 mod status;
+mod working_sets;
 
-pub use {picks::*, queue::*, status::*};
+pub use {picks::*, queue::*, status::*, working_sets::*};

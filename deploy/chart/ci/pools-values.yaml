@@ -14,6 +14,7 @@ pools:
     featureGates: [flowControl]
     plugins:
     - type: cost-scorer
+    - type: working-set-admission
     - {type: models-responder, parameters: {allPools: true}}
 - {name: legal, create: false}
 provider: {name: istio}

@@ -48,6 +48,17 @@
   annotations:
     summary: "Requests are rejected because the limit {{ $labels.bound }} is reached"
     remedy: Add replicas, or raise the limit; `epp --help` lists the flags that end in -max.
+- alert: ConvoyPoolOverloaded
+  expr: >-
+    max by (pool) (avg_over_time(convoy_pool_demand_ratio{OWN}[5m])) > 1
+    or max by (pool) (avg_over_time(convoy_pool_held_requests{OWN}[5m])) > 1
+  for: 10m
+  labels: {severity: warning}
+  annotations:
+    summary: The pool's conversations have not fit its KV caches for ten minutes
+    remedy: >-
+      Add model servers; `eppctl status` says how many. If an autoscaler should have, check its maximum, and
+      whether new pods are pending.
 - alert: ConvoyPicksNotObeyed
   expr: sum(rate(convoy_picks_not_obeyed_total{OWN}[5m])) / sum(rate(llm_d_epp_request_total{OWN}[5m])) > 0.01
   for: 10m

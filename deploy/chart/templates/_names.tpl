@@ -75,7 +75,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $engine := .Values.router.modelServers.type }}
 {{- $parsers := $epp.parsers | default (list $epp.parser | compact) }}
 {{- if or $parsers $epp.metricsDataSource (ne $engine "vllm") (include "convoy.poolSelector" .) }}
-{{- $plugins := list (dict "type" "cost-scorer") }}
+{{- $plugins := list (dict "type" "cost-scorer") (dict "type" "working-set-admission") }}
 {{- with $epp.metricsDataSource }}
 {{- $plugins = append $plugins (dict "type" "metrics-data-source" "parameters" .) }}
 {{- end }}

@@ -67,7 +67,7 @@ pub(crate) struct Facts {
     pub(crate) was_healthy: bool,
     /// Load ages that are stale for picks, but that one or two late scrapes explain.
     pub(crate) late_scrape_ms: Range<u128>,
-    /// The findings of outlier detection.
+    /// The findings of outlier and overload detection.
     pub(crate) traffic_findings: Vec<Finding>,
     /// Other replicas that cannot store their Raft log, and why.
     pub(crate) storage_errors: Vec<(String, String)>,

@@ -2,7 +2,8 @@
 //!
 //! - `findings` derives findings (problems, each with its effect and its fix) from a status report.
 //! - `outliers` detects endpoints that fail, hang or are slow compared with their peers.
-//! - `watcher` runs both periodically, logs the findings and exports them as metrics.
+//! - `overload` detects a pool whose conversations do not fit its KV caches.
+//! - `watcher` runs these periodically, logs the findings and exports them as metrics.
 //! - `status` builds the reports that the admin port serves, including explanations of picks.
 //! - `history` records pick statistics for the dashboard's charts.
 //!
@@ -12,6 +13,7 @@
 mod findings;
 mod history;
 mod outliers;
+mod overload;
 mod status;
 mod watcher;
 

@@ -61,7 +61,8 @@ pub(crate) struct TrafficAnalysis {
     pub(crate) endpoints: BTreeMap<SocketAddr, TrafficStats>,
     /// At most one finding per endpoint.
     pub(crate) endpoint_findings: BTreeMap<SocketAddr, Finding>,
-    pub(crate) gateway_findings: Vec<Finding>,
+    /// The findings about the pool as a whole, and about its gateways.
+    pub(crate) pool_findings: Vec<Finding>,
     /// Gateways do not report which endpoint served, so ignored picks cannot be detected.
     pub(crate) is_unconfirmed: bool,
 }
@@ -139,7 +140,7 @@ impl OutlierDetector {
                 .map(|(at, counters)| (*at, counters.stats()))
                 .collect(),
             endpoint_findings: endpoint_findings.collect(),
-            gateway_findings: self.baseline.evaluate(window, &pool),
+            pool_findings: self.baseline.evaluate(window, &pool),
             is_unconfirmed: 2 * pool.get(ResponseStat::Unconfirmed) > pool.responses(),
         }
     }

@@ -9,6 +9,7 @@
 mod limits;
 mod picks;
 mod pools;
+mod working_sets;
 
 use std::{
     collections::BTreeMap,
@@ -215,6 +216,7 @@ impl Reporter {
             },
             overlay: OverlayStatus { entries, pending },
             queue: self.queue_status(now),
+            working_set: (!self.covers_all_pools()).then(|| self.working_set_status(now)),
             list_rejected: self.discovery_metrics.is_rejected(),
             endpoints: self.endpoints(traffic, now),
             actors: actors
@@ -328,6 +330,8 @@ impl Reporter {
             waiting: load.and_then(|load| load.waiting_requests()),
             running: load.and_then(|load| load.running_requests()),
             kv_used: load.and_then(|load| load.kv_used_ratio()),
+            working_set_tokens: member.endpoint.state.working_set.tokens(),
+            capacity_tokens: member.endpoint.state.working_set.capacity_tokens(),
             in_flight: member.endpoint.state.load.local_in_flight().requests,
             ejected,
             traffic: traffic.endpoints.get(&address).copied().unwrap_or_default(),
@@ -400,7 +404,7 @@ impl Reporter {
             objectives: self.unknown_objectives(),
             scrapes_max: scrapes.is_oversubscribed().then(|| scrapes.connections_max()),
             merged: self.pool.service.requests.merged(),
-            traffic_findings: endpoint_findings.chain(&traffic.gateway_findings).cloned().collect(),
+            traffic_findings: endpoint_findings.chain(&traffic.pool_findings).cloned().collect(),
             storage_errors: others
                 .filter_map(|peer| Some((peer.name.clone(), peer.storage_error.clone()?)))
                 .collect(),
@@ -482,9 +486,12 @@ impl ReplicaStats {
 const TENANTS_MAX: usize = 1000;
 
 impl Reporter {
-    /// The response to `GET /v1/queue`: the requests that wait in flow control.
+    /// The response to `GET /v1/queue`: the requests that wait in flow control, or are held.
     pub fn queue(&self, now: Instant) -> QueueReport {
-        let Some(queue) = &self.pool.service.queue else { return QueueReport::default() };
+        let held = self.working_set_status(now).held;
+        let Some(queue) = &self.pool.service.queue else {
+            return QueueReport { held, ..QueueReport::default() };
+        };
         let mut demands = queue.demands(now);
         demands.retain(|(_, [_, all])| all.requests + all.released > 0);
         let more_tenants = demands.len().saturating_sub(TENANTS_MAX) as u64;
@@ -497,6 +504,7 @@ impl Reporter {
             saturation: queue.saturation(now),
             tenants: rows.map(|(key, [here, all])| tenant(&key, &here, &all, now)).collect(),
             more_tenants,
+            held,
         }
     }
 

@@ -25,6 +25,7 @@ use crate::{
     Reporter,
     findings::{Finding, kinds},
     outliers::{Counters, OutlierDetector, ROUND_INTERVAL, TrafficWindow},
+    overload::OverloadDetector,
     status::{Evaluation, PoolStats, ReplicaStats, STATS_TOPIC},
 };
 
@@ -111,7 +112,7 @@ async fn watch(reporter: Arc<Reporter>, metrics: FindingMetrics) {
 }
 
 /// Keyed by pool name, or by `None` for the common pool, which holds all endpoints.
-type Detectors = BTreeMap<Option<String>, OutlierDetector>;
+type Detectors = BTreeMap<Option<String>, (OutlierDetector, OverloadDetector)>;
 
 fn evaluate(
     reporter: &Reporter,
@@ -124,12 +125,18 @@ fn evaluate(
         let is_compared = name.is_some() || pools.named.is_none();
         let view = if is_compared { pool.service.view.load_full() } else { Arc::default() };
         let key = name.map(str::to_owned);
-        let mut detector = before.remove(&key).unwrap_or_default();
+        let (mut detector, mut overload) = before.remove(&key).unwrap_or_default();
         let own = detector.record(&view, Counters(pool.service.streams.gateway_errors().collect()));
         let others = replicas.iter().filter_map(|replica| Some(&replica.pool(name)?.window));
-        let analysis =
+        let mut analysis =
             detector.evaluate(&view, &TrafficWindow::sum(others.chain([&own])), may_pile_up(pool));
-        detectors.insert(key, detector);
+        if is_compared {
+            let service = &pool.service;
+            let (model, demand) = (service.working_sets.model(), service.demand(clock::now()));
+            let has_admission = service.config.working_set_admission.is_some();
+            analysis.pool_findings.extend(overload.evaluate(&model, &demand, has_admission));
+        }
+        detectors.insert(key, (detector, overload));
         (PoolStats { configuration: pool.configuration.digest, window: own }, analysis)
     };
     let (common, traffic) = evaluate_pool(None, &pools.default_pool);

@@ -24,7 +24,7 @@ use convoy_picking::{
 use convoy_runtime::clock;
 use convoy_serving::{
     extproc::{ExtProcOptions, PoolService, ProcessService, RecentPicks, ResponseObservation},
-    metrics::{QueueMetrics, StreamMetrics},
+    metrics::{QueueMetrics, StreamMetrics, WorkingSetMetrics},
     pools::{ActiveConfiguration, Pools, PublishedPools, ServedPool},
     prefix::Prefixes,
     published::PublishedView,
@@ -334,6 +334,7 @@ impl PoolFactory {
         metrics.register_collector(Box::new(gauges));
         metrics.register_collector(Box::new(EjectionMetrics { view: view.clone(), load_age_max }));
         metrics.register_collector(Box::new(EndpointTrafficMetrics(view.clone())));
+        metrics.register_collector(Box::new(WorkingSetMetrics::new(&service)));
         ServedPool {
             service: self.configure(service, None, &mut configured_metrics),
             picker: PickerService::default(),

@@ -5,6 +5,7 @@ mod explain;
 mod queue;
 mod status;
 mod table;
+mod working_sets;
 
 use client::QueryError;
 pub(crate) use client::{AdminQuery, AdminTarget, fetch};

@@ -15,6 +15,7 @@ mod series;
 mod streams;
 mod totals;
 mod waiting;
+mod working_sets;
 
 pub(crate) use histogram::SharedHistogram;
 pub use labels::{DEFAULT_TENANT, LegacyLabels, RequestLabels, label_value};
@@ -27,6 +28,7 @@ pub use series::SeriesCounter;
 pub use streams::{GatewayError, Limit, StreamEnd, StreamMetrics};
 pub use totals::PickTotals;
 pub use waiting::{CountedWait, WaitingCounts, WaitingSum};
+pub use working_sets::WorkingSetMetrics;
 
 use std::fmt::Error;
 

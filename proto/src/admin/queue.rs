@@ -3,6 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::HeldStatus;
+
 /// The queued requests by tenant, highest priority first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct QueueReport {
@@ -13,6 +15,9 @@ pub struct QueueReport {
     pub tenants: Vec<TenantReport>,
     /// The number of tenants omitted from `tenants` to limit its size.
     pub more_tenants: u64,
+    /// The requests that wait for room in the working sets, with or without flow control.
+    #[serde(default)]
+    pub held: HeldStatus,
 }
 
 /// A summary of the queue, for `GET /v1/status`.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::QueueStatus;
+use super::{QueueStatus, WorkingSetStatus};
 
 /// The state of a replica, and of the others as far as it knows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -41,6 +41,9 @@ pub struct StatusReport {
     /// The flow control queue. `None` without flow control.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueStatus>,
+    /// The pool's working sets. `None` if the report covers several pools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub working_set: Option<WorkingSetStatus>,
     /// Whether the current endpoint list is invalid, so that the last valid one is in use.
     #[serde(rename = "list_refused", default)]
     pub list_rejected: bool,
@@ -65,6 +68,8 @@ pub struct PoolStatus {
     pub endpoints_ready: u64,
     /// Requests in its queue, on all replicas.
     pub waiting: u64,
+    #[serde(default)]
+    pub working_set: WorkingSetStatus,
     pub traffic: TrafficStats,
     /// The kinds of the pool's findings.
     pub kinds: Vec<String>,
@@ -213,6 +218,12 @@ pub struct EndpointStatus {
     pub running: Option<u32>,
     /// KV cache utilization, from 0 to 1.
     pub kv_used: Option<f64>,
+    /// The tokens that its KV cache must keep for conversations that are likely to go on.
+    #[serde(default)]
+    pub working_set_tokens: u64,
+    /// The tokens that its KV cache is found to keep.
+    #[serde(default)]
+    pub capacity_tokens: Option<u64>,
     /// Requests that this replica sent there and has not seen finish.
     pub in_flight: u32,
     /// Why the endpoint gets few or no requests although it is ready.

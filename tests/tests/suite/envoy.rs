@@ -1,5 +1,6 @@
 //! Requests that travel through a real Envoy.
 
+mod autoscaling;
 mod cluster;
 mod demo;
 mod end_to_end;

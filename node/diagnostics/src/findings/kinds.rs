@@ -103,6 +103,18 @@ kinds! {
         effect: "requests lose more time there than another endpoint would need for their prefill",
         fix: "make cost-scorer the only scorer of the profile (docs/plugins.md)",
     }
+    THRASHING = "thrashing" {
+        symptom: "the KV caches evict conversations before they return, and no plugin limits admission",
+        effect: "most prompts are prefilled again, so throughput collapses and every request is slow",
+        fix: "add working-set-admission to the configuration's plugins (docs/agents.md)",
+    }
+    OVERLOADED = "overloaded" {
+        symptom: "the pool's conversations need more KV cache than its servers have",
+        effect: "new conversations wait, and get 429 if that takes too long; without \
+                 working-set-admission, all miss the prefix cache",
+        fix: "add model servers (docs/agents.md); if their caches keep more than they report, let \
+              responses show it with vLLM's --enable-prompt-tokens-details",
+    }
     CACHE_FULL = "cache-full" {
         symptom: "the KV cache of an endpoint stays full",
         effect: "requests queue there, and cached prefixes are evicted",
@@ -258,7 +270,7 @@ kinds! {
 }
 
 /// Pairs of causes and their possible consequences, which are listed under the cause.
-pub(super) static CONSEQUENCES: [(&[&FindingKind], &[&FindingKind]); 5] = [
+pub(super) static CONSEQUENCES: [(&[&FindingKind], &[&FindingKind]); 6] = [
     (
         &[
             &POOL_EMPTY,
@@ -271,7 +283,8 @@ pub(super) static CONSEQUENCES: [(&[&FindingKind], &[&FindingKind]); 5] = [
         &[&ERRORS_RISEN],
     ),
     (&[&NOT_READY, &GATEWAY_TLS, &GATEWAY_PROTOCOL], &[&TRAFFIC_STOPPED]),
-    (&[&PICKS_IGNORED], &[&ENDPOINT_UNREACHED, &REQUESTS_PILED]),
+    (&[&PICKS_IGNORED], &[&ENDPOINT_UNREACHED, &REQUESTS_PILED, &THRASHING]),
+    (&[&THRASHING, &OVERLOADED], &[&OVERLOADED, &CACHE_FULL, &ERRORS_RISEN]),
     (
         &[
             &RAFT_STORAGE,

@@ -22,6 +22,8 @@ fn endpoint(number: u8) -> EndpointStatus {
         waiting: Some(0),
         running: Some(0),
         kv_used: Some(0.0),
+        working_set_tokens: 0,
+        capacity_tokens: None,
         in_flight: 0,
         ejected: None,
         failures: 0,
@@ -259,7 +261,8 @@ fn each_finding_has_its_kind_and_message() {
 fn every_kind_of_finding_is_provoked() {
     let provoked: BTreeSet<_> =
         POOL.into_iter().chain(CLUSTER).map(|(_, kind, _)| kind.id).collect();
-    let traffic_findings = include_str!("../outliers/tests.rs");
+    let traffic_findings =
+        concat!(include_str!("../outliers/tests.rs"), include_str!("../overload/tests.rs"));
     for FindingKind { id, .. } in kinds::ALL {
         assert!(provoked.contains(id) || traffic_findings.contains(&format!("\"{id}")), "{id}");
     }

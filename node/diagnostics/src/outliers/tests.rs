@@ -68,7 +68,7 @@ impl TestPool {
     fn round(&mut self) -> String {
         let window = self.detector.record(&self.view, Counters(self.gateway_errors.into()));
         let found = self.detector.evaluate(&self.view, &window, true);
-        let all = found.endpoint_findings.values().chain(&found.gateway_findings);
+        let all = found.endpoint_findings.values().chain(&found.pool_findings);
         all.map(|finding| finding.kind.id).collect::<Vec<_>>().join(" ")
     }
 

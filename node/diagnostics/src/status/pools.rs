@@ -142,6 +142,7 @@ impl Reporter {
                 .flat_map(|queue| &queue.priorities)
                 .map(|band| band.requests)
                 .sum(),
+            working_set: self.working_set_status(now),
             traffic: traffic.pool,
             kinds: Vec::new(),
         };

@@ -3,7 +3,7 @@
 //! request would add to the pool; `convoy_proto::admin::RequestCostReport` defines its terms.
 
 use convoy_proto::admin::{
-    CandidateReport, PickReport, PicksReport, QueuedBehind, ScorerReport, UnparsedPrompt,
+    CandidateReport, HeldStats, PickReport, PicksReport, QueuedBehind, ScorerReport, UnparsedPrompt,
 };
 
 use super::table::{TextTable, duration, line, or_dash, percent};
@@ -48,6 +48,9 @@ fn pick_to_text(pick: &PickReport, scorers: &[ScorerReport], width: Option<usize
     if let Some(queued_ms) = pick.stats.queued_ms.filter(|&queued_ms| queued_ms > 0) {
         let position = pick.stats.queued_behind.map(queue_position).unwrap_or_default();
         push(format!("waited {} in the flow control queue{position}", duration(queued_ms)));
+    }
+    if let Some(held) = pick.stats.held {
+        push(hold(held));
     }
     match (&pick.endpoint, &pick.rejection) {
         (Some(endpoint), _) => push(format!("went to {endpoint}: {}", pick.why)),
@@ -109,6 +112,17 @@ fn why_unused(reason: UnparsedPrompt) -> &'static str {
     }
 }
 
+fn hold(HeldStats { waited_ms, total_ms, behind }: HeldStats) -> String {
+    let position = match behind {
+        0 => "as the only one".to_owned(),
+        behind => format!("behind {behind}"),
+    };
+    let (waited, total) = (duration(waited_ms), duration(total_ms));
+    let retried =
+        if total == waited { String::new() } else { format!("; {total} with earlier tries") };
+    format!("was held for {waited} for room in the working sets, {position}{retried}")
+}
+
 fn queue_position(QueuedBehind { higher_priority, same_priority }: QueuedBehind) -> String {
     match (higher_priority, same_priority) {
         (0, 0) => ", at its front".to_owned(),
@@ -129,7 +143,8 @@ fn candidates(all: &[CandidateReport], scorers: &[ScorerReport]) -> TextTable {
         format!("{name} x{}", scorer.weight)
     };
     let names: Vec<String> = scorers.iter().map(short).collect();
-    let fixed_columns = ["SCORE", "MATCHED", "WAITING", "RUNNING", "KV", "IN FLIGHT"];
+    let fixed_columns =
+        ["SCORE", "MATCHED", "WAITING", "RUNNING", "KV", "WORKING SET", "IN FLIGHT"];
     let heading = ["CANDIDATE"].into_iter().chain(names.iter().map(String::as_str));
     let mut table = TextTable::new(&heading.chain(fixed_columns).collect::<Vec<_>>());
     for candidate in all {
@@ -141,6 +156,7 @@ fn candidates(all: &[CandidateReport], scorers: &[ScorerReport]) -> TextTable {
             or_dash(candidate.waiting),
             or_dash(candidate.running),
             or_dash(candidate.kv_used.map(f64::from).map(percent)),
+            or_dash(candidate.working_set.map(f64::from).map(percent)),
             candidate.in_flight.to_string(),
         ];
         table.row([candidate.endpoint.to_string()].into_iter().chain(cells).chain(rest));
@@ -232,6 +248,27 @@ mod tests {
             "10.0.0.1:8000  7.875    0.500    0.250            0.125           1.000        2.000     4.000",
         ];
         assert_eq!(table.lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn each_candidate_shows_its_working_set() {
+        let filled =
+            CandidateReport { working_set: Some(0.87), ..candidate("10.0.0.1:8000", None) };
+        let text = text_of(&[filled]);
+        assert!(text.contains("WORKING SET") && text.contains("87%"), "{text}");
+    }
+
+    #[test]
+    fn a_request_that_was_held_and_then_rejected_shows_its_wait() {
+        let pick = serde_json::json!({
+            "number": 1, "request_id": "a", "age_ms": 0, "took_us": 0, "model": "m", "why": "",
+            "refusal": "the caches are full", "candidates": [],
+            "held": {"waited_ms": 240_000, "total_ms": 481_000, "behind": 7},
+        });
+        let text = pick_to_text(&serde_json::from_value(pick).unwrap(), &[], None);
+        let expected = "was held for 4m for room in the working sets, behind 7; 8m with earlier tries\n\
+                        was rejected: the caches are full\n";
+        assert!(text.ends_with(expected), "{text}");
     }
 
     #[test]

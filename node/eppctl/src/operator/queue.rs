@@ -4,15 +4,22 @@
 
 use convoy_proto::admin::QueueReport;
 
-use super::table::{TextTable, duration, line, or_dash, percent, size};
+use super::{
+    table::{TextTable, duration, line, or_dash, percent, size},
+    working_sets,
+};
 
 pub(super) fn to_text(report: &QueueReport, width: Option<usize>) -> String {
+    let mut text = String::new();
+    working_sets::write_held(&report.held, &mut text);
     if !report.enabled {
-        return "requests are not queued: the feature gate flowControl is off\n".to_owned();
+        let subject = if text.is_empty() { "requests" } else { "other requests" };
+        line(&mut text, &format!("{subject} are not queued: the feature gate flowControl is off"));
+        return text;
     }
     let waiting: u64 = report.tenants.iter().map(|tenant| tenant.all.requests).sum();
     let saturation = percent(report.saturation);
-    let mut text = format!("{waiting} requests queued; pool saturation {saturation}\n");
+    line(&mut text, &format!("{waiting} requests queued; pool saturation {saturation}"));
     if report.tenants.is_empty() {
         return text;
     }
@@ -39,9 +46,18 @@ pub(super) fn to_text(report: &QueueReport, width: Option<usize>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::{TenantReport, WaitingReport};
+    use convoy_proto::admin::{HeldStatus, TenantReport, WaitingReport};
 
     use super::*;
+
+    #[test]
+    fn held_requests_come_first_with_or_without_flow_control() {
+        let held = HeldStatus { requests: 3, here: 1, ..HeldStatus::default() };
+        for enabled in [false, true] {
+            let text = to_text(&QueueReport { enabled, held, ..QueueReport::default() }, None);
+            assert!(text.starts_with("held for room in the working sets: 3 requests"), "{text}");
+        }
+    }
 
     #[test]
     fn each_tenant_has_a_line_with_its_oldest_wait() {
@@ -57,7 +73,8 @@ mod tests {
             here: waiting(1, Some(5)),
             all: waiting(3, Some(2500)),
         }];
-        let mut report = QueueReport { enabled: true, saturation: 1.02, tenants, more_tenants: 0 };
+        let mut report =
+            QueueReport { enabled: true, saturation: 1.02, tenants, ..QueueReport::default() };
         let expected = "3 requests queued; pool saturation 102%\n\n\
                         PRIORITY  TENANT  WAITING  HERE  OLDEST     SIZE  RECENTLY SENT\n\
                         10        team-a        3     1      2s  3.0 KiB              7\n";

@@ -11,7 +11,10 @@ use convoy_proto::admin::{
     TrafficStats,
 };
 
-use super::table::{TextTable, duration, line, or_dash, percent, size};
+use super::{
+    table::{TextTable, duration, line, or_dash, percent, size},
+    working_sets,
+};
 
 /// Limit on the endpoints shown. Those with problems come first, then the busiest.
 const ENDPOINTS_SHOWN: usize = 20;
@@ -64,15 +67,27 @@ fn problems(status: &StatusReport, text: &mut String) {
 }
 
 fn pools(pools: &[PoolStatus]) -> TextTable {
-    let heading =
-        ["POOL", "SERVICE", "READY", "WAITING", "REQUESTS", "ERRORS", "TTFT", "CONFIGURATION"];
+    let heading = [
+        "POOL",
+        "SERVICE",
+        "READY",
+        "WORKING SET",
+        "WAITING",
+        "HELD",
+        "REQUESTS",
+        "ERRORS",
+        "TTFT",
+        "CONFIGURATION",
+    ];
     let mut table = TextTable::new(&heading);
     for pool in pools {
         table.row([
             pool.name.clone(),
             pool.service.clone(),
             format!("{} of {}", pool.endpoints_ready, pool.endpoints),
+            or_dash(pool.working_set.fill.map(percent)),
             pool.waiting.to_string(),
+            pool.working_set.held.requests.to_string(),
             pool.traffic.requests.to_string(),
             pool.traffic.errors.to_string(),
             or_dash(pool.traffic.ttft_ms.map(duration)),
@@ -134,6 +149,9 @@ fn summary(status: &StatusReport) -> String {
         let queue =
             format!("queue: {waiting} requests waiting{oldest}; pool saturation {saturation}");
         line(&mut text, &queue);
+    }
+    if let Some(working_set) = &status.working_set {
+        working_sets::write_summary(working_set, &mut text);
     }
     let restarted = status.actors.iter().filter(|actor| actor.restarts > 0);
     let restarted: Vec<_> =
@@ -213,8 +231,18 @@ fn problems_of_others(status: &StatusReport, text: &mut String) {
 }
 
 fn endpoints(status: &StatusReport, text: &mut String, width: Option<usize>) {
-    let heading =
-        ["ENDPOINT", "NAME", "READY", "WAITING", "RUNNING", "KV", "IN FLIGHT", "AGE", "SCRAPED BY"];
+    let heading = [
+        "ENDPOINT",
+        "NAME",
+        "READY",
+        "WAITING",
+        "RUNNING",
+        "KV",
+        "WORKING SET",
+        "IN FLIGHT",
+        "AGE",
+        "SCRAPED BY",
+    ];
     let mut table = TextTable::new(&heading);
     let mut shown: Vec<&EndpointStatus> = status.endpoints.iter().collect();
     if shown.len() > ENDPOINTS_SHOWN {
@@ -238,6 +266,7 @@ fn endpoints(status: &StatusReport, text: &mut String, width: Option<usize>) {
             or_dash(endpoint.waiting),
             or_dash(endpoint.running),
             or_dash(endpoint.kv_used.map(percent)),
+            or_dash(working_set_fill(endpoint).map(percent)),
             endpoint.in_flight.to_string(),
             or_dash(endpoint.age_ms.map(duration)),
             or_dash(endpoint.owner.as_ref()),
@@ -252,6 +281,11 @@ fn endpoints(status: &StatusReport, text: &mut String, width: Option<usize>) {
     if rest > 0 {
         line(text, &format!("and {rest} less busy ones; --output json lists all"));
     }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
+fn working_set_fill(endpoint: &EndpointStatus) -> Option<f64> {
+    Some(endpoint.working_set_tokens as f64 / endpoint.capacity_tokens? as f64)
 }
 
 /// Recent request statistics for the pool and for each of `endpoints`.

@@ -385,7 +385,7 @@ impl Exchange {
             protocol.replace_body(body);
             record.request_bytes = protocol.buffered_bytes() as u64;
         }
-        let recorder = context.reporter.on_sent(record);
+        let recorder = context.reporter.on_sent(record, &picked.prefill_estimate);
         let sample_weight = if self.is_half_closed {
             None
         } else if self.caller.allows_early_close {

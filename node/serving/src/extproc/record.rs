@@ -135,6 +135,16 @@ impl RequestRecord {
         pick
     }
 
+    /// How long admission by working set has held the request, if it has.
+    pub(super) fn held_for(&self) -> Option<Duration> {
+        self.held.map(|held| Duration::from_millis(held.waited_ms))
+    }
+
+    /// The request's wait in the picker, queued or held; `None` if it was subject to neither.
+    pub(super) fn waited(&self) -> Option<Duration> {
+        [self.queued, self.held_for()].into_iter().flatten().reduce(Duration::saturating_add)
+    }
+
     pub(super) fn fairness_id(&self) -> &str {
         self.fairness_id.as_deref().unwrap_or(DEFAULT_TENANT)
     }
@@ -173,6 +183,16 @@ pub(super) fn truncate_name(name: &str) -> &str {
 mod tests {
     use super::*;
     use convoy_runtime::clock;
+
+    #[test]
+    fn the_wait_is_the_time_queued_plus_the_time_held() {
+        let mut record = RequestRecord::new(clock::now());
+        assert_eq!(record.waited(), None);
+        record.held = Some(HeldStats { waited_ms: 2000, total_ms: 9000, behind: 1 });
+        assert_eq!(record.waited(), Some(Duration::from_secs(2)));
+        record.queued = Some(Duration::from_secs(3));
+        assert_eq!(record.waited(), Some(Duration::from_secs(5)));
+    }
 
     #[test]
     fn long_names_are_truncated() {

@@ -234,7 +234,7 @@ fn write_response_headers(
         (names::CONFORMANCE_SERVED.as_bytes(), text.as_bytes())
     });
     let extra = extra.iter().map(|(header, value)| (header.as_bytes(), value.as_bytes()));
-    let queued = record.queued.map(|queued| queued.as_millis().to_string());
+    let queued = record.waited().map(|queued| queued.as_millis().to_string());
     let queued = queued.as_ref().map(|queued| (names::QUEUED_MS.as_bytes(), queued.as_bytes()));
     let echoed = echoed_headers(&observer.headers);
     let echoed =

@@ -11,7 +11,7 @@ use std::{
 
 use convoy_formats::UnparsedReason;
 use convoy_picking::{
-    endpoints::PoolEndpoint,
+    endpoints::{PoolEndpoint, PrefillEstimate},
     scheduling::{ExtensionPoint, PickScratch, SplitStages},
 };
 use convoy_proto::admin::{PickStats, UnparsedPrompt};
@@ -112,13 +112,22 @@ impl Reporter {
     }
 
     /// Reports a forwarded request, and returns the recorder for its response.
-    pub(super) fn on_sent(&mut self, record: &RequestRecord) -> Arc<Recorder> {
+    pub(super) fn on_sent(
+        &mut self,
+        record: &RequestRecord,
+        prefill: &PrefillEstimate,
+    ) -> Arc<Recorder> {
         let recorder = self.recorder(record);
         if record.has_body {
-            recorder.picked(record.request_bytes);
+            recorder.picked(record.request_bytes, prefill.wait_s + prefill.prefill_s);
         }
-        let since_started = clock::now().saturating_duration_since(record.started_at);
-        self.service.picks.processed(since_started);
+        let mut processing = clock::now().saturating_duration_since(record.started_at);
+        if let Some(held) = record.held_for() {
+            self.service.picks.held(held);
+            // An overloaded pool must not look like a slow picker.
+            processing = processing.saturating_sub(held);
+        }
+        self.service.picks.processed(processing);
         recorder
     }
 
@@ -160,6 +169,9 @@ impl Reporter {
         ) {
             // Rate limits and `if-available` reject on purpose, and overload has its own finding.
             self.service.streams.gateway_error(GatewayError::Rejected);
+        }
+        if let Some(held) = record.held_for() {
+            self.service.picks.held(held);
         }
         if rejection.precedes_pick() {
             self.service.recent_picks.push(record, None, &mut self.recent_picks);

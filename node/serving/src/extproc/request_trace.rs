@@ -101,7 +101,7 @@ impl RequestTrace {
         span.set("llm_d.request_id", record.request_id.clone());
         span.set("target_model", record.target_model().to_owned());
         span.set("request_prio", i64::from(record.priority));
-        if let Some(queued) = record.queued.filter(|queued| !queued.is_zero()) {
+        if let Some(queued) = record.waited().filter(|queued| !queued.is_zero()) {
             span.set("llm_d.queue.duration_ms", to_i64(queued.as_millis()));
         }
         if let Some(PickOutcome::Picked(endpoint)) = record.pick.as_ref().map(|pick| &pick.outcome)

@@ -18,7 +18,7 @@ use crate::{
     queue::AdmissionQueue,
     rate_limit::RateLimiter,
     spans::Traces,
-    working_sets::{PoolWorkingSets, ReleaseContext},
+    working_sets::{PoolDemand, PoolWorkingSets, ReleaseContext},
 };
 
 /// State shared by all pools of the process.
@@ -137,6 +137,11 @@ impl PoolService {
     pub fn update_working_sets(&self, now: Instant) {
         let has_admission = self.config.working_set_admission.is_some();
         self.working_sets.update(&self.release_context(&self.view.load(), now), has_admission);
+    }
+
+    /// What the traffic needs of the pool's servers.
+    pub fn demand(&self, now: Instant) -> PoolDemand {
+        self.working_sets.demand(&self.view.load(), &self.latency.load(), now)
     }
 
     pub(super) fn release_context<'a>(

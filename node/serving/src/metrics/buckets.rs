@@ -60,6 +60,9 @@ pub(super) const QUEUE_SECONDS: &[f64] = &[
     60.0,
 ];
 
+pub(super) const HOLD_SECONDS: &[f64] =
+    &[0.1, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 180.0, 240.0, 600.0];
+
 pub(super) const RATIO: &[f64] = &[0.0, 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0];
 
 pub(super) const HIT_BYTES: &[f64] = &[

@@ -29,7 +29,7 @@ pub struct LegacyLabels {
 /// Exposition lines per label set, over current and legacy names: first for counters and gauges,
 /// then for histograms and error counts.
 const COUNT_LINES: usize = 6;
-const DETAIL_LINES_MAX: usize = 595;
+const DETAIL_LINES_MAX: usize = 633;
 
 /// Upper estimate of a line's average size, excluding label values.
 const LINE_BYTES: usize = 140;
@@ -321,7 +321,7 @@ mod tests {
     /// Populates every metric for these labels.
     fn fill(requests: &RequestMetrics, [model, target, fairness_id]: [&str; 3]) {
         let recorder = requests.recorder(model, target, fairness_id, 0);
-        recorder.picked(1);
+        recorder.picked(1, 1.0);
         recorder.observe_itl(Duration::from_secs(1), 1);
         for failure in [
             Failure::BadRequest,

@@ -31,6 +31,7 @@ struct PluginLabels {
 pub struct PickMetrics {
     duration: SharedHistogram,
     request_processing: SharedHistogram,
+    hold: SharedHistogram,
     plugins: Family<PluginLabels, SharedHistogram, Buckets>,
     attempts: Decisions<5>,
     hit_ratio: SharedHistogram,
@@ -45,6 +46,7 @@ impl PickMetrics {
         let metrics = Self {
             duration: SharedHistogram::new(buckets::PICK_SECONDS),
             request_processing: SharedHistogram::new(buckets::REQUEST_PROCESSING_SECONDS),
+            hold: SharedHistogram::new(buckets::HOLD_SECONDS),
             plugins: Family::new_with_constructor(Buckets(buckets::PICK_SECONDS)),
             attempts: Decisions::new(&decisions::ATTEMPTS),
             hit_ratio: SharedHistogram::new(buckets::RATIO),
@@ -58,6 +60,8 @@ impl PickMetrics {
         let help = "Time from a request's first message to its pick, in seconds.";
         let name = "request_processing_duration_seconds";
         current(registry, name, help, metrics.request_processing.clone());
+        let help = "Time for which requests were held, until they were admitted or rejected";
+        registry.register("convoy_hold_seconds", help, metrics.hold.clone());
         let help = "Duration of each plugin, in seconds.";
         current_and_legacy(registry, "plugin_duration_seconds", help, &metrics.plugins);
         registry.register_collector(Box::new(metrics.attempts.clone()));
@@ -80,6 +84,11 @@ impl PickMetrics {
     /// Records the time from a request's first message until it is forwarded.
     pub(crate) fn processed(&self, duration: Duration) {
         self.request_processing.observe(duration.as_secs_f64(), 1);
+    }
+
+    /// Records how long admission by working set has held a request.
+    pub(crate) fn held(&self, duration: Duration) {
+        self.hold.observe(duration.as_secs_f64(), 1);
     }
 
     pub fn took(&self, duration: Duration) {

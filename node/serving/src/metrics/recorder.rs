@@ -15,6 +15,7 @@ pub struct Recorder {
     failures: [AtomicU64; ERROR_CODES.len()],
     pub(super) ttft_streaming: SharedHistogram,
     pub(super) ttft_non_streaming: SharedHistogram,
+    pub(super) predicted_ttft: SharedHistogram,
     pub(super) duration: SharedHistogram,
     pub(super) request_bytes: SharedHistogram,
     pub(super) response_bytes: SharedHistogram,
@@ -68,8 +69,9 @@ pub struct Finished {
 }
 
 impl Recorder {
-    /// Counts a forwarded request with a body of `bytes`.
-    pub fn picked(&self, bytes: u64) {
+    /// Counts a forwarded request with a body of `bytes`, and the TTFT that its pick predicts.
+    pub fn picked(&self, bytes: u64, predicted_ttft_s: f64) {
+        self.predicted_ttft.observe(predicted_ttft_s, 1);
         self.total.fetch_add(1, Ordering::Relaxed);
         self.request_bytes.observe(as_f64(bytes), 1);
     }
@@ -126,8 +128,9 @@ impl Recorder {
         ERROR_CODES.into_iter().zip(counts).filter(|(_, count)| *count > 0)
     }
 
-    fn histograms(&self) -> [&SharedHistogram; 11] {
+    fn histograms(&self) -> [&SharedHistogram; 12] {
         [
+            &self.predicted_ttft,
             &self.ttft_streaming,
             &self.ttft_non_streaming,
             &self.duration,
@@ -151,6 +154,7 @@ impl Series for Recorder {
             failures: ERROR_CODES.map(|_| AtomicU64::new(0)),
             ttft_streaming: SharedHistogram::new(buckets::TTFT_SECONDS),
             ttft_non_streaming: SharedHistogram::new(buckets::TTFT_SECONDS),
+            predicted_ttft: SharedHistogram::new(buckets::DURATION_SECONDS),
             duration: SharedHistogram::new(buckets::DURATION_SECONDS),
             request_bytes: SharedHistogram::new(buckets::REQUEST_BYTES),
             response_bytes: SharedHistogram::new(buckets::RESPONSE_BYTES),
@@ -183,6 +187,6 @@ impl Series for Recorder {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "sizes and token counts are far below 2^53")]
-fn as_f64(count: u64) -> f64 {
+pub(super) fn as_f64(count: u64) -> f64 {
     count as f64
 }

@@ -32,7 +32,13 @@ struct Distribution {
     histogram: fn(&Recorder) -> &SharedHistogram,
 }
 
-const DISTRIBUTIONS: [Distribution; 9] = [
+const DISTRIBUTIONS: [Distribution; 10] = [
+    Distribution {
+        current: "request_predicted_ttft_seconds",
+        legacy: None,
+        help: "TTFT that picks predict: the endpoint's prefill backlog plus the request's prefill",
+        histogram: |recorder| &recorder.predicted_ttft,
+    },
     Distribution {
         current: "request_duration_seconds",
         legacy: Some("request_duration_seconds"),

@@ -110,9 +110,15 @@ async fn the_dashboard_shows_endpoints_picks_and_statistics() {
     let files = ScratchDirectory::new("browser").unwrap();
     let profile = files.path().join("profile");
     let page = browse(&format!("{url}#{}", latest.picks[0].request_id), &profile, &["--dump-dom"]);
-    for shown in
-        ["epp-2", "pod-5", "6 of 6 take requests", "queue ×", "cached blocks", "class=\"curve"]
-    {
+    for shown in [
+        "epp-2",
+        "pod-5",
+        "6 of 6 take requests",
+        "queue ×",
+        "cached blocks",
+        "held requests",
+        "class=\"curve",
+    ] {
         assert!(page.contains(shown), "{shown} is missing: {page}");
     }
     let picture = files.path().join("dashboard.png");

@@ -94,7 +94,13 @@ fn tables(families: &BTreeMap<String, Family>) -> String {
 
 /// Scrapes a picker after exercising everything that has a metric.
 async fn scrape_busy_picker() -> String {
-    let gauges = Gauges { running: 1, waiting: 1, kv_usage: 0.5, ..Gauges::default() };
+    let gauges = Gauges {
+        running: 1,
+        waiting: 1,
+        kv_usage: 0.5,
+        cache: Some((16, 1000)),
+        ..Gauges::default()
+    };
     let server =
         StubServer::start(([127, 0, 0, 1], 0).into(), move || gauges.to_string()).await.unwrap();
     let (handler, plugins) = ("disagg-profile-handler", Setup::default().plugins);
@@ -122,7 +128,12 @@ async fn scrape_busy_picker() -> String {
     gateway.request(&[], "{").drain().await;
     let sampled = async || {
         let metrics = picker.metrics().await;
-        metrics.contains("llm_d_epp_per_endpoint_queue_size{").then_some(metrics)
+        let sampled = [
+            "llm_d_epp_per_endpoint_queue_size{",
+            "convoy_endpoint_capacity_tokens{",
+            "convoy_pool_working_set_ratio ",
+        ];
+        sampled.iter().all(|name| metrics.contains(name)).then_some(metrics)
     };
     wait_for("a sample of the model server", sampled).await
 }

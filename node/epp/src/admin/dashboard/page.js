@@ -69,6 +69,9 @@ function bar(parts) {
 const gauge = (share, colour = 0) =>
   share === null ? "–" : make("span.gauge", bar([[share, colour]]), make("span", percent(share)));
 
+/** A working set over its capacity, in the warning colour once it no longer fits. */
+const workingSetGauge = (share) => gauge(share, share > 1 ? 2 : 0);
+
 /** Fills a table. A column is `[title, class, row => cell]`. On a narrow page each cell shows its title. */
 function fill(table, columns, rows, isOff = () => false) {
   const heading = make("tr", ...columns.map(([title, kind]) => make(`th${kind}`, title)));
@@ -110,6 +113,7 @@ function showStatus(s) {
     showLimits(s.bounds);
   } else {
     showEndpoints(s.endpoints, s.traffic);
+    showWorkingSet(s.working_set);
   }
 }
 
@@ -120,7 +124,9 @@ function showPools(pools) {
   const columns = [
     ["name", "", (pool) => make("span", link(withPool(pool.name, "./"), pool.name), make("span.mono", pool.service))],
     ["ready", ".number", (pool) => `${pool.endpoints_ready} of ${pool.endpoints}`],
+    ["working set", "", (pool) => workingSetGauge(pool.working_set.fill)],
     ["waiting", ".number", (pool) => count(pool.waiting)],
+    ["held", ".number", (pool) => count(pool.working_set.held.requests)],
     ["requests in 20 s", ".number", ({ traffic }) => count(traffic.requests)],
     ["errors", ".number", ({ traffic }) => count(traffic.errors)],
     ["TTFT", ".number", ({ traffic }) => duration(traffic.first_token_ms)],
@@ -210,6 +216,7 @@ function showEndpoints(endpoints, pool) {
   const columns = [
     [many && !showsAll ? "the busiest" : "name", "", name],
     ["KV cache", "", (endpoint) => gauge(endpoint.kv_used, endpoint.kv_used > 0.9 ? 2 : 0)],
+    ["working set", "", ({ working_set_tokens: tokens, capacity_tokens: capacity }) => workingSetGauge(capacity && tokens / capacity)],
     ["running", ".number", (endpoint) => orDash(endpoint.running)],
     ["waiting", ".number", (endpoint) => orDash(endpoint.waiting)],
     ["in flight", ".number", (endpoint) => String(endpoint.in_flight)],
@@ -238,6 +245,21 @@ function tile({ name, ready, kv_used, running, waiting }) {
   tile.style.setProperty("--full", percent(kv_used ?? 0));
   tile.title = ready ? `${name}: ${percent(kv_used)} full, ${orDash(running)} running, ${orDash(waiting)} waiting` : `${name}: not ready`;
   return tile;
+}
+
+/** Shows how well the pool's conversations fit its KV caches, and the requests that are held on all replicas. */
+function showWorkingSet(workingSet) {
+  const state = ({ thrashing, limiting }) =>
+    [thrashing && "thrashing", limiting && "admission is limited"].filter(Boolean).join(", ");
+  $("working-set-state").textContent = state(workingSet);
+  const columns = [
+    ["of capacity", "", ({ fill }) => workingSetGauge(fill)],
+    ["demand", ".number", ({ demand_ratio }) => percent(demand_ratio)],
+    ["prefill backlog", ".number", ({ prefill_backlog_s }) => duration(Math.round(prefill_backlog_s * 1000))],
+    ["held requests", ".number", ({ held }) => count(held.requests)],
+    ["longest wait", ".number", ({ held }) => duration(held.oldest_ms)],
+  ];
+  fill($("working-set"), columns, [workingSet]);
 }
 
 /** Shows the tenants with queued requests, over all replicas. Hidden without flow control. */
@@ -311,6 +333,7 @@ function reasons(pick, scorers) {
     ["running", ".number", (candidate) => orDash(candidate.running)],
     ["waiting", ".number", (candidate) => orDash(candidate.waiting)],
     ["KV cache", ".number", (candidate) => percent(candidate.kv_used)],
+    ["working set", ".number", (candidate) => percent(candidate.working_set ?? null)],
     ["in flight", ".number", (candidate) => String(candidate.in_flight)],
   ];
   const table = make("table");
@@ -319,6 +342,7 @@ function reasons(pick, scorers) {
   const about =
     `${pick.model || "No model"}${pick.pool ? ` in the pool ${pick.pool}` : ""}, ` +
     `${pick.prompt_blocks} blocks of ${pick.block_tokens} tokens, decided by ${pick.replica} in ${pick.took_us} µs` +
+    (pick.held ? `; held for ${duration(pick.held.waited_ms)} behind ${pick.held.behind} others` : "") +
     (others > 0 && pick.candidates.length ? `; ${others} more scored less` : "") +
     (pick.set_aside ? `; ${pick.set_aside} skipped as failing, asleep or in slow start` : "") +
     (pick.filtered_out ? `; filters left out ${pick.filtered_out}` : "") +

@@ -10,6 +10,8 @@ use convoy_picking::{
     scheduling::{PickContext, Subset},
 };
 
+use convoy_runtime::clock;
+
 use super::{Exchange, Flow, Holding, StreamError};
 use crate::{
     extproc::{
@@ -170,6 +172,7 @@ impl Exchange {
 
     /// Rejects a queued request at shutdown. A gateway that retries reaches another replica.
     pub(crate) fn reject_waiting(&mut self, context: &mut ThreadContext) -> Flow {
+        self.record_hold(clock::now());
         self.reject(Rejection::Queue(QueueRejection::Stopping), context)
     }
 }
