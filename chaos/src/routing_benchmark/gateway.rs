@@ -189,6 +189,11 @@ impl Gateway {
     pub(super) fn disconnect(&mut self, replica: usize) {
         let affected = self.requests.extract_if(.., |_, request| request.is_at(replica));
         for (id, mut request) in affected.collect::<Vec<_>>() {
+            if let (Some((_, stream)), Some(connection)) =
+                (&mut request.stream, self.replicas.get_mut(&replica))
+            {
+                stream.stop_observing(connection.context());
+            }
             self.close_stream(&mut request);
             if let Stage::AwaitsPick(_) = request.stage {
                 self.events.push((id, UNAVAILABLE));

@@ -109,6 +109,11 @@ impl SimulatedStream {
         self.verdicts = Some(Arc::new(Mutex::new(verdicts)));
     }
 
+    /// Lets the response go on without the replica, as one does that is shutting down.
+    pub(crate) fn stop_observing(&mut self, context: &ThreadContext) {
+        self.exchange.stop_observing(context);
+    }
+
     pub(crate) fn close(self, context: &ThreadContext) {
         self.exchange.close(context);
     }

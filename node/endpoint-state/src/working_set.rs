@@ -137,7 +137,7 @@ impl WorkingSet {
     /// The lease here that `prompt` continues, if there is one.
     pub fn earlier_turn(&self, prompt: &Fingerprint, now: Instant) -> Option<EarlierTurn> {
         let table = self.table.load();
-        let (earlier, own_tokens) = table.continued_by(prompt)?;
+        let (earlier, own_tokens) = table.continued_by(prompt, self.expired_ms(now))?;
         let idle_ms = self.millis(now) - earlier.lease.used_until_ms();
         Some(EarlierTurn {
             repeated_tokens: earlier.shared_tokens(prompt),
@@ -168,7 +168,9 @@ impl WorkingSet {
     /// Takes the idle conversation that `prompt` continues out of the working set.
     pub fn pause(&self, prompt: &Fingerprint, now: Instant) {
         let (table, now_ms) = (self.table.load(), self.millis(now));
-        let Some((earlier, own_tokens)) = table.continued_by(prompt) else { return };
+        let Some((earlier, own_tokens)) = table.continued_by(prompt, self.expired_ms(now)) else {
+            return;
+        };
         let others_tokens = earlier.shared_tokens(prompt) - own_tokens;
         let own =
             table.neighbours(prompt).take_while(|it| it.shared_tokens(prompt) > others_tokens);

@@ -21,7 +21,7 @@ use std::{
 use arc_swap::ArcSwap;
 use convoy_picking::{
     endpoints::{Member, PoolLatency, View, WorkingSetEstimator, WorkingSetModel},
-    working_set_admission::{HeldSummary, HoldQueue},
+    working_set_admission::{HeldSummary, HoldQueue, HoldTicket},
 };
 
 use self::held::Waiter;
@@ -58,8 +58,9 @@ struct HoldState {
     bytes: u64,
     /// The highest priority that is held on any replica, and since when that has been so.
     first_priority: Option<(i32, Instant)>,
-    /// When all held requests were last examined, rather than only the first.
-    swept_at: Option<Instant>,
+    pruned_at: Option<Instant>,
+    /// The last request that was examined although it was not first.
+    swept: Option<HoldTicket>,
 }
 
 /// What a pool needs of its servers. All replicas compute it from the same gossiped state.
@@ -88,7 +89,8 @@ impl PoolWorkingSets {
             queue: HoldQueue::new(origin),
             bytes: 0,
             first_priority: None,
-            swept_at: None,
+            pruned_at: None,
+            swept: None,
         };
         Self(Arc::new(Shared {
             model: ArcSwap::default(),
@@ -114,7 +116,7 @@ impl PoolWorkingSets {
     /// Updates the model, and releases or expires held requests. Call it several times a second.
     /// `has_admission` says whether the pool's current configuration has the plugin.
     pub fn update(&self, pool: &ReleaseContext<'_>, has_admission: bool) {
-        let is_holding = self.0.first_priority.load(Relaxed) != i64::MIN;
+        let is_holding = lock(&self.0.state).queue.total().requests > 0;
         let mut model = lock(&self.0.estimator).update(
             pool.view.observed(),
             &pool.latency,

@@ -4,9 +4,13 @@
 //! | estimate | method |
 //! |---|---|
 //! | reuse | decayed share of prompt tokens that a later turn repeats within a minute |
-//! | lease time | mean pause plus three standard deviations, like TCP's retransmission timeout |
+//! | lease time | twice the mean pause, weighted by length so that no fast client can dominate it |
 //! | capacity | moves towards the reuse distances of the hits and misses that contradict it |
 //! | thrashing | returning conversations miss, and engines spend most of their time on prefill |
+//!
+//! A miss is reported only at the end of a response, which takes minutes in a thrashing pool. So a
+//! pool also counts as thrashing while its engines queue for KV cache and nothing hits. Admission
+//! then stays limited only if misses follow.
 //!
 //! All inputs are gossiped counters, so replicas reach the same estimates. One that has just
 //! started [adopts](WorkingSetEstimator::adopt) those of an older peer.
@@ -31,7 +35,7 @@ const TRAFFIC_DECAY_S: f64 = 300.0;
 /// The time constant of the hits and misses, which spans a turn of most agents.
 const MISSES_DECAY_S: f64 = 30.0;
 
-/// The time constant of the share of engines that are prefilling.
+/// The time constant of the shares of engines that are busy.
 const BUSY_DECAY_S: f64 = 10.0;
 
 /// Working sets matter from the upper share of reuse on, until it falls below the lower one. Agents
@@ -49,6 +53,9 @@ const THRASHING_MISSES_MIN: f64 = 2.0;
 
 /// ... while this share of its engines prefill. Misses are cheap as long as engines have time.
 const THRASHING_BUSY_SHARE: f64 = 0.6;
+
+/// An engine with a queue lacks KV cache if its running requests use this share of that.
+const SWAMPED_KV_USAGE: f64 = 0.75;
 
 /// Admission control stays active for this long after the last thrashing or held request.
 const COOL_DOWN: Duration = Duration::from_mins(1);
@@ -149,15 +156,11 @@ impl WorkingSetEstimator {
         self.estimates.history_s += elapsed_s;
         self.observe_traffic(new, elapsed_s);
         self.observe_capacity(new, is_holding, elapsed_s);
-        let is_thrashing =
-            self.observe_misses(new, busy_share(&endpoints, latency, now), elapsed_s);
+        self.observe_misses(new, elapsed_s);
+        self.observe_engines(&endpoints, latency, now, elapsed_s);
+        let is_thrashing = self.decide_limiting(is_holding, elapsed_s);
 
-        let estimates = &mut self.estimates;
-        estimates.limiting_s = if estimates.is_reused && (is_thrashing || is_holding) {
-            COOL_DOWN.as_secs_f64()
-        } else {
-            (estimates.limiting_s - elapsed_s).max(0.0)
-        };
+        let estimates = &self.estimates;
         let reported = |it: &ObservedEndpoint<'_>| it.sample?.load.cache_tokens();
         let sized = || endpoints.iter().filter(|it| it.ready && reported(it).is_some());
         let capacity = sized().filter_map(reported).sum::<f64>() * estimates.capacity_factor;
@@ -197,6 +200,7 @@ impl WorkingSetEstimator {
             peer.misses,
             peer.reported_hits,
             peer.busy_share,
+            peer.swamped_share,
             peer.limiting_s,
             peer.confirmed_s,
         ];
@@ -239,15 +243,52 @@ impl WorkingSetEstimator {
         estimates.is_reused = reuse(estimates) > *threshold;
     }
 
-    /// Returns whether the pool is thrashing.
-    fn observe_misses(&mut self, new: ReuseCounts, busy_share: f64, elapsed_s: f64) -> bool {
+    fn observe_misses(&mut self, new: ReuseCounts, elapsed_s: f64) {
         let (estimates, weight) = (&mut self.estimates, decay(elapsed_s, MISSES_DECAY_S));
         estimates.hits = estimates.hits * weight + float(new.hits);
         estimates.misses = estimates.misses * weight + float(new.misses);
         estimates.reported_hits = estimates.reported_hits * weight + float(new.reported_hits);
-        estimates.busy_share +=
-            (1.0 - decay(elapsed_s, BUSY_DECAY_S)) * (busy_share - estimates.busy_share);
-        estimates.is_reused && is_missing(estimates) && estimates.busy_share >= THRASHING_BUSY_SHARE
+    }
+
+    /// Averages the shares of the ready engines that are prefilling, and that lack KV cache.
+    fn observe_engines(
+        &mut self,
+        endpoints: &[ObservedEndpoint<'_>],
+        latency: &PoolLatency,
+        now: Instant,
+        elapsed_s: f64,
+    ) {
+        let (mut ready, mut busy, mut swamped) = (0.0_f64, 0.0, 0.0);
+        for endpoint in endpoints.iter().filter(|it| it.ready) {
+            let load = endpoint.sample.map(|sample| &sample.load);
+            let has_queue = load.and_then(|load| load.waiting_requests).unwrap_or(0) > 0;
+            let kv_usage = load.and_then(|load| load.kv_used_ratio).unwrap_or(0.0);
+            ready += 1.0;
+            busy += f64::from(has_queue || endpoint.state.latency.backlog_s(latency, now) > 0.0);
+            swamped += f64::from(has_queue && kv_usage >= SWAMPED_KV_USAGE);
+        }
+        let (estimates, gain) = (&mut self.estimates, 1.0 - decay(elapsed_s, BUSY_DECAY_S));
+        estimates.busy_share += gain * (busy / ready.max(1.0) - estimates.busy_share);
+        estimates.swamped_share += gain * (swamped / ready.max(1.0) - estimates.swamped_share);
+    }
+
+    /// Starts, prolongs or ends the limiting of admission. Returns whether the pool is thrashing.
+    fn decide_limiting(&mut self, is_holding: bool, elapsed_s: f64) -> bool {
+        let estimates = &mut self.estimates;
+        let returned = estimates.hits + estimates.misses;
+        let is_missing =
+            estimates.misses >= THRASHING_MISSES_MIN.max(THRASHING_MISS_SHARE * returned);
+        let is_swamped = estimates.swamped_share >= THRASHING_BUSY_SHARE && estimates.hits < 1.0;
+        let is_thrashing = estimates.is_reused
+            && (is_swamped || is_missing && estimates.busy_share >= THRASHING_BUSY_SHARE);
+        estimates.limiting_s =
+            if is_thrashing || is_holding && estimates.is_reused && estimates.has_missed {
+                COOL_DOWN.as_secs_f64()
+            } else {
+                (estimates.limiting_s - elapsed_s).max(0.0)
+            };
+        estimates.has_missed = estimates.limiting_s > 0.0 && (estimates.has_missed || is_missing);
+        is_thrashing
     }
 
     fn observe_capacity(&mut self, new: ReuseCounts, is_holding: bool, elapsed_s: f64) {
@@ -282,9 +323,8 @@ impl WorkingSetEstimator {
         else {
             return LEASE_MAX;
         };
-        let mean_s = estimates.pause_s / estimates.returns;
-        let variance = (estimates.pause_s_squared / estimates.returns - mean_s * mean_s).max(0.0);
-        let mut lease_s = (mean_s + 3.0 * variance.sqrt()).max(1.5 * mean_s);
+        let mut lease_s =
+            2.0 * estimates.pause_s_squared / estimates.pause_s.max(f64::MIN_POSITIVE);
         if model.reuse > 0.0 {
             // Conversations that have ended must not keep others out for longer than thrashing
             // would. A thrashing engine prefills each token 1 / (1 - reuse) times, and leases free
@@ -300,21 +340,6 @@ impl WorkingSetEstimator {
 
 fn reuse(estimates: &WorkingSetEstimates) -> f64 {
     (estimates.repeated_tokens / estimates.leased_tokens.max(1.0)).min(1.0)
-}
-
-fn is_missing(estimates: &WorkingSetEstimates) -> bool {
-    let returned = estimates.hits + estimates.misses;
-    estimates.misses >= THRASHING_MISSES_MIN.max(THRASHING_MISS_SHARE * returned)
-}
-
-/// The share of the ready engines that are prefilling or have a queue.
-fn busy_share(endpoints: &[ObservedEndpoint<'_>], latency: &PoolLatency, now: Instant) -> f64 {
-    let ready = || endpoints.iter().filter(|it| it.ready);
-    let busy = ready().filter(|it| {
-        let waiting = it.sample.and_then(|sample| sample.load.waiting_requests);
-        waiting.unwrap_or(0) > 0 || it.state.latency.backlog_s(latency, now) > 0.0
-    });
-    float(busy.count() as u64) / float(ready().count().max(1) as u64)
 }
 
 /// The weight that an observation has left after `elapsed_s`, under exponential decay.

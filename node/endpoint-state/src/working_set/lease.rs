@@ -12,7 +12,11 @@ use std::sync::{
 use super::{Fingerprint, LeaseState};
 
 /// How far ahead a running request's lease is renewed. It is renewed when half of that is left.
-pub(super) const RENEWAL_MS: i64 = 20_000;
+///
+/// This is also how long a lease lasts whose replica has stopped. The responses that outlast a
+/// replica are the long ones, and a lease that ends too early lets another conversation in. One that
+/// ends too late costs nothing if the next turn extends it.
+pub(super) const RENEWAL_MS: i64 = 240_000;
 
 /// How long an expired or paused lease is remembered.
 pub(super) const GHOST_MS: i64 = 600_000;

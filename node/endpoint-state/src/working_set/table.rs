@@ -98,10 +98,13 @@ impl LeaseTable {
     /// lease alone.
     ///
     /// Usually a turn extends the earlier prompt. Agents also rewrite the end of their context, so
-    /// three quarters are enough, unless another conversation has as much in common.
+    /// three quarters are enough, unless another conversation has as much in common. Leases that
+    /// were last used before `expired_ms` are not taken for other conversations, since they may be
+    /// left over from such a rewrite.
     pub(super) fn continued_by<'a>(
         &'a self,
         prompt: &'a Fingerprint,
+        expired_ms: i64,
     ) -> Option<(Neighbour<'a>, u32)> {
         let mut neighbours = self.neighbours(prompt).take(SEARCHED_MAX);
         let (mut best, mut others_tokens) = (neighbours.next()?, 0);
@@ -111,7 +114,7 @@ impl LeaseTable {
             if rank(other) > rank(best) {
                 std::mem::swap(&mut best, &mut other);
             }
-            if !other.is_extended() {
+            if !other.is_extended() && other.lease.used_until_ms() >= expired_ms {
                 others_tokens = others_tokens.max(other.shared_tokens(prompt));
             }
         }

@@ -8,7 +8,7 @@
 //! f  the endpoint's working set with the request, over its capacity, at most 1
 //! F  the same for the whole pool              B   current TPOT over the best TPOT seen
 //! r  the share of prompt tokens that is requested again soon; 0 for traffic such as chats
-//! r' the same, but 1 while the pool has room elsewhere
+//! r' the same, but up to 1 while the pool has room elsewhere
 //! ```
 //!
 //! LRU evicts what is outside the working set first, so the harm rises steeply as that runs out. An
@@ -29,8 +29,10 @@ const CASCADE: f64 = 6.0;
 /// conversations there can grow.
 const FITTING_FILL_MAX: f64 = 0.9;
 
-/// Below this fill, a pool has room to spread even conversations that may never return.
+/// Up to the first of these fills, a pool has room to spread even conversations that may never
+/// return. At the second it has none.
 const ROOMY_POOL_FILL: f64 = 0.75;
+const FULL_POOL_FILL: f64 = 0.95;
 
 /// A request, as far as the price of its evictions depends on it.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +56,8 @@ impl Eviction {
         if let Some(tokens) = self.new_conversation
             && fill > FITTING_FILL_MAX
         {
-            let reuse = if pool.fill < ROOMY_POOL_FILL { 1.0 } else { pool.reuse };
+            let room = (FULL_POOL_FILL - pool.fill) / (FULL_POOL_FILL - ROOMY_POOL_FILL);
+            let reuse = room.clamp(pool.reuse, 1.0);
             cost_s += 2.0 * reuse * latency.prefill_s(PrefillWork::new(tokens, tokens));
         }
         latency.decode_slowdown * cost_s

@@ -87,6 +87,7 @@ pub struct HeldSummary {
     pub tokens: u64,
     /// When the request that has waited longest was first held.
     pub oldest_at: Option<Instant>,
+    /// The lowest rank among those that are not set aside.
     pub first: Option<HoldRank>,
 }
 
@@ -101,6 +102,8 @@ pub enum QueueChange {
 struct Entry<T> {
     prompt: HeldPrompt,
     position: QueuePosition,
+    /// Whether the requests behind it may pass.
+    is_aside: bool,
     value: T,
 }
 
@@ -128,13 +131,14 @@ impl<T> HoldQueue<T> {
         };
         self.change(QueueChange::Position { prompt: prompt.hash, position });
         self.tickets += 1;
-        self.held.insert(HoldTicket(self.tickets), Entry { prompt, position, value });
+        self.held
+            .insert(HoldTicket(self.tickets), Entry { prompt, position, is_aside: false, value });
         HoldTicket(self.tickets)
     }
 
     /// Removes a request that was not admitted. It keeps its position.
     pub fn remove(&mut self, ticket: HoldTicket, now: Instant) -> Option<T> {
-        let Entry { prompt, position, value } = self.held.remove(&ticket)?;
+        let Entry { prompt, position, value, .. } = self.held.remove(&ticket)?;
         let position = QueuePosition { expires_at: now + POSITION_TTL, ..position };
         self.change(QueueChange::Position { prompt: prompt.hash, position });
         Some(value)
@@ -149,6 +153,14 @@ impl<T> HoldQueue<T> {
             self.change(QueueChange::Turn { tenant, turn: self.clock.saturating_add(1) });
         }
         Some(value)
+    }
+
+    /// Lets the others pass a request that cannot use the room there is, or returns it to its rank.
+    pub fn set_aside(&mut self, ticket: HoldTicket, is_aside: bool) {
+        if let Some(entry) = self.held.get_mut(&ticket) {
+            self.last_change += u64::from(entry.is_aside != is_aside);
+            entry.is_aside = is_aside;
+        }
     }
 
     /// The request that is first among those of all replicas, if it is held here.
@@ -251,7 +263,8 @@ impl<T> HoldQueue<T> {
     }
 
     fn ranks(&self) -> impl Iterator<Item = (HoldRank, HoldTicket)> {
-        self.held.iter().map(|(&ticket, Entry { prompt, position, .. })| {
+        let ranked = self.held.iter().filter(|(_, entry)| !entry.is_aside);
+        ranked.map(|(&ticket, Entry { prompt, position, .. })| {
             let turn = prompt.tenant.and_then(|tenant| self.turns.get(&tenant));
             let rank = HoldRank {
                 priority: Reverse(prompt.priority),

@@ -224,7 +224,7 @@ impl Exchange {
 
     /// Records that the rest of the response will not be seen. This is not a failure of the
     /// endpoint, which has received the prompt.
-    pub(crate) fn stop_observing(&mut self, context: &ThreadContext) {
+    pub fn stop_observing(&mut self, context: &ThreadContext) {
         if let Some(observer) = &mut self.observer {
             observer.stop_observing(&context.service);
         }

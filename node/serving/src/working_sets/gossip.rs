@@ -69,7 +69,7 @@ impl PoolWorkingSets {
         let summary = HeldSummary {
             requests: message.held_requests,
             tokens: message.held_tokens,
-            oldest_at: message.first.map(|_| before(message.longest_wait_ms)),
+            oldest_at: (message.held_requests > 0).then(|| before(message.longest_wait_ms)),
             first: message.first.map(|first| HoldRank {
                 priority: Reverse(first.priority),
                 tenant_turn: first.tenant_turn,

@@ -16,11 +16,15 @@ use convoy_runtime::clock;
 use super::{HoldState, PoolWorkingSets};
 use crate::queue::{AdmissionQueue, EnqueueError, QueueVerdict, ReplyAddress};
 
-/// How often all held requests are examined. One that is not first may go, too, once another
-/// request of its conversation has been admitted.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How many held requests are examined at a time, in rotation, besides the first. Any of them may
+/// go once another request of its conversation has been admitted.
+const SWEPT_MAX: usize = 8;
+
+/// How often positions are renewed and forgotten.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time between two picks of a request, if the first found room only where filters forbid it.
+/// Others may pass it meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A request that was not admitted.
@@ -84,8 +88,9 @@ pub(super) struct Waiter {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WaiterState {
-    /// It may be released from this time on.
-    Waiting(Instant),
+    Waiting,
+    /// Others may pass it until this time.
+    SetAside(Instant),
     /// Its connection has been told to pick.
     Released,
     /// Its connection has been told to reject it.
@@ -104,7 +109,7 @@ impl PoolWorkingSets {
         self.change(now, |state| {
             let (behind, held, bytes) = (state.queue.total().requests, request.held, request.bytes);
             let ticket =
-                state.queue.push(held, Waiter { request, state: WaiterState::Waiting(now) }, now);
+                state.queue.push(held, Waiter { request, state: WaiterState::Waiting }, now);
             let is_closed = self.0.is_closed.load(Relaxed);
             if is_closed || state.bytes.saturating_add(bytes) > bytes_max {
                 state.queue.remove(ticket, now);
@@ -153,19 +158,14 @@ impl PoolWorkingSets {
             ..PickContext::new(pool.view, pool.now, pool.load_age_max, &headers)
         };
         self.change(pool.now, |state| {
-            let is_sweep = state.sweep_if_due(pool.now);
-            let first = state.queue.first();
+            state.on_time(pool.now);
+            let (first, swept) = (state.queue.first(), state.next_swept());
             let mut admitted = Vec::new();
             for (ticket, priority, waiter) in state.queue.iter_mut() {
-                let WaiterState::Waiting(from) = waiter.state else { continue };
-                if waiter.request.deadline.is_some_and(|deadline| deadline <= pool.now) {
-                    waiter
-                        .send(QueueVerdict::Expired { pool_is_empty: false }, WaiterState::Expired);
-                    continue;
-                }
                 let is_first = first == Some(ticket);
-                let is_due = is_first || is_sweep || !context.working_sets.limits_admission;
-                if !is_due || pool.now < from {
+                let is_due =
+                    is_first || swept.contains(&ticket) || !context.working_sets.limits_admission;
+                if !is_due || waiter.state != WaiterState::Waiting {
                     continue;
                 }
                 candidates.find_serving(pool.view, None, pool.now, pool.load_age_max);
@@ -198,8 +198,9 @@ impl HeldRequest {
     pub fn wait_again(&self, now: Instant) {
         self.sets.change(now, |state| {
             if let Some(waiter) = state.queue.get_mut(self.ticket) {
-                waiter.state = WaiterState::Waiting(now + RETRY_INTERVAL);
+                waiter.state = WaiterState::SetAside(now + RETRY_INTERVAL);
             }
+            state.queue.set_aside(self.ticket, true);
         });
     }
 
@@ -228,14 +229,35 @@ impl Drop for HeldRequest {
 }
 
 impl HoldState {
-    /// Prunes the queue and returns true, if [`SWEEP_INTERVAL`] has passed since the last time.
-    fn sweep_if_due(&mut self, now: Instant) -> bool {
-        let is_due = self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL);
-        if is_due {
-            self.swept_at = Some(now);
+    /// Expires the requests that are overdue, and returns those that were set aside to their ranks.
+    fn on_time(&mut self, now: Instant) {
+        let mut returning = Vec::new();
+        for (ticket, _, waiter) in self.queue.iter_mut() {
+            if matches!(waiter.state, WaiterState::SetAside(until) if until <= now) {
+                waiter.state = WaiterState::Waiting;
+                returning.push(ticket);
+            }
+            let is_overdue = waiter.request.deadline.is_some_and(|deadline| deadline <= now);
+            if is_overdue && waiter.state == WaiterState::Waiting {
+                waiter.send(QueueVerdict::Expired { pool_is_empty: false }, WaiterState::Expired);
+            }
+        }
+        for ticket in returning {
+            self.queue.set_aside(ticket, false);
+        }
+        if self.pruned_at.is_none_or(|at| now >= at + PRUNE_INTERVAL) {
+            self.pruned_at = Some(now);
             self.queue.prune(now);
         }
-        is_due
+    }
+
+    /// The next requests in the rotation.
+    fn next_swept(&mut self) -> Vec<HoldTicket> {
+        let tickets = self.queue.iter_mut().map(|(ticket, ..)| ticket);
+        let swept: Vec<_> =
+            tickets.filter(|&ticket| Some(ticket) > self.swept).take(SWEPT_MAX).collect();
+        self.swept = swept.get(SWEPT_MAX - 1).copied();
+        swept
     }
 }
 
