@@ -62,7 +62,7 @@ use crate::counters::float;
 pub const LEASE_MAX: Duration = Duration::from_mins(1);
 
 /// How many neighbours of a prompt are examined to judge its kind of traffic.
-const RELATIVES_MAX: usize = 32;
+const SIMILAR_MAX: usize = 32;
 
 /// The working set of one endpoint. Readers and writers take no lock.
 #[derive(Debug, Default)]
@@ -99,14 +99,14 @@ pub struct EarlierTurn {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseState {
     /// Running or idle, and therefore part of the working set.
-    Held,
+    Active,
     Expired,
     Paused,
 }
 
 /// The recent conversations that begin like a prompt, and how many of them had a second turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Relatives {
+pub struct ReturnStats {
     pub conversations: u32,
     pub returned: u32,
 }
@@ -129,9 +129,9 @@ impl WorkingSet {
     /// The tokens that `prompt` would add to the working set.
     pub fn added_tokens(&self, prompt: &Fingerprint, now: Instant) -> u32 {
         let (table, expired_ms) = (self.table.load(), self.expired_ms(now));
-        let held =
-            table.neighbours(prompt).find(|it| it.lease.state(expired_ms) == LeaseState::Held);
-        prompt.tokens() - held.map_or(0, |held| held.shared_tokens(prompt))
+        let active =
+            table.neighbours(prompt).find(|it| it.lease.state(expired_ms) == LeaseState::Active);
+        prompt.tokens() - active.map_or(0, |active| active.shared_tokens(prompt))
     }
 
     /// The lease here that `prompt` continues, if there is one.
@@ -154,18 +154,17 @@ impl WorkingSet {
 
     /// Counts conversations with the same first block as `prompt`, which typically come from the
     /// same application. Those that may still have their second turn are left out.
-    pub fn relatives(&self, prompt: &Fingerprint, now: Instant) -> Relatives {
-        let (table, mut relatives) = (self.table.load(), Relatives::default());
+    pub fn return_stats(&self, prompt: &Fingerprint, now: Instant) -> ReturnStats {
+        let (table, mut stats) = (self.table.load(), ReturnStats::default());
         let decided_ms = self.millis(now) - millis(LEASE_MAX);
-        for Neighbour { lease, .. } in table.neighbours(prompt).take(RELATIVES_MAX) {
-            relatives.returned += u32::from(lease.is_return);
-            relatives.conversations +=
-                u32::from(lease.is_return || lease.used_until_ms() < decided_ms);
+        for Neighbour { lease, .. } in table.neighbours(prompt).take(SIMILAR_MAX) {
+            stats.returned += u32::from(lease.is_return);
+            stats.conversations += u32::from(lease.is_return || lease.used_until_ms() < decided_ms);
         }
-        relatives
+        stats
     }
 
-    /// Takes the idle conversation that `prompt` continues out of the working set.
+    /// Takes the conversation that `prompt` continues out of the working set.
     pub fn pause(&self, prompt: &Fingerprint, now: Instant) {
         let (table, now_ms) = (self.table.load(), self.millis(now));
         let Some((earlier, own_tokens)) = table.continued_by(prompt, self.expired_ms(now)) else {
@@ -175,7 +174,7 @@ impl WorkingSet {
         let own =
             table.neighbours(prompt).take_while(|it| it.shared_tokens(prompt) > others_tokens);
         for Neighbour { lease, .. } in own.filter(|it| it.is_extended()).chain([earlier]) {
-            if lease.used_until_ms() <= now_ms && lease.pause() {
+            if (lease.used_until_ms() <= now_ms || prompt.extends(&lease.prompt)) && lease.pause() {
                 self.has_changes.store(true, Relaxed);
             }
         }
@@ -201,7 +200,7 @@ impl WorkingSet {
         self.recount(now);
     }
 
-    /// Adds a lease, in place of the idle ones that it extends. Returns false if the table is full.
+    /// Adds a lease, in place of the earlier turns that it extends. Returns false if the table is full.
     fn insert(&self, lease: &Arc<Lease>, now: Instant) -> bool {
         let now_ms = self.millis(now);
         let mut current = self.table.load();
@@ -226,7 +225,8 @@ impl WorkingSet {
     /// If two threads race here, the next refresh corrects the result.
     fn recount(&self, now: Instant) {
         let expired_ms = self.expired_ms(now);
-        let tokens = self.table.load().tokens(|lease| lease.state(expired_ms) == LeaseState::Held);
+        let tokens =
+            self.table.load().tokens(|lease| lease.state(expired_ms) == LeaseState::Active);
         self.tokens.store(tokens, Relaxed);
     }
 

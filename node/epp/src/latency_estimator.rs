@@ -3,7 +3,7 @@
 //! It publishes each pool's coefficients, and each engine's slowdown factor and batch slots. After
 //! a restart it starts from the prior, which the next responses correct. The slowdown factor
 //! compares an engine with the pool's median, and batch slots are the requests that it can run at
-//! once. Updating the working sets also releases the held requests for which there is room.
+//! once. Updating the working sets also releases the held requests that fit.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | a running conversation | its endpoint, if W ≤ C. Otherwise it is paused, and waits like a new one |
 //! | a new or paused conversation | any endpoint where W ≤ 0.9 C, when it is first in the queue |
-//! | a small request, or a chat | any endpoint, at once |
+//! | the first turn of a small conversation or of a chat | any endpoint, at once |
 //!
 //! The tenth that is left is for the running conversations to grow into. Small requests, such as
 //! those of sub-agents, and chats would wait for minutes to save little. They count in W, so they
@@ -24,7 +24,7 @@ mod queue;
 
 use std::time::Duration;
 
-use convoy_endpoint_state::working_set::{LeaseState, Relatives, WorkingSet};
+use convoy_endpoint_state::working_set::{LeaseState, ReturnStats, WorkingSet};
 
 pub use self::queue::{
     HeldPrompt, HeldSummary, HoldQueue, HoldRank, HoldTicket, QueueChange, QueuePosition,
@@ -43,7 +43,7 @@ const ADMITTED_FILL_MAX: f64 = 0.9;
 const SMALL_SHARE: f64 = 1.0 / 8.0;
 
 /// The conversations of an application that are needed to recognise it as a chat.
-const RELATIVES_MIN: u32 = 8;
+const SIMILAR_MIN: u32 = 8;
 
 /// The parameters of the plugin `working-set-admission`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,15 +61,15 @@ impl Default for AdmissionSettings {
 
 /// A request that asks for admission.
 #[derive(Clone, Copy, Debug)]
-pub struct Applicant<'a> {
+pub struct AdmissionRequest<'a> {
     pub prompt: &'a Fingerprint,
     /// Whether no held request comes before it.
     pub is_first: bool,
-    /// Whether a request of higher priority is waiting for room, so that it must give up its own.
+    /// Whether a request of higher priority is waiting, for which its conversation must be paused.
     pub must_yield: bool,
 }
 
-impl Applicant<'_> {
+impl AdmissionRequest<'_> {
     /// Fills `admitted` with the `candidates` that the request may go to now.
     pub fn admit(
         &self,
@@ -81,10 +81,10 @@ impl Applicant<'_> {
         let mut is_known_agent = false;
         for (candidate, set) in working_sets(context, candidates) {
             let conversation = self.conversation(context, candidate, set);
-            is_known_agent |= conversation != Conversation::New;
+            is_known_agent |= conversation != ConversationState::New;
             let is_admitted = match conversation {
-                Conversation::Running => !self.must_yield && self.may_stay(set, context),
-                Conversation::Paused | Conversation::New => {
+                ConversationState::Running => !self.must_yield && self.may_stay(set, context),
+                ConversationState::Paused | ConversationState::New => {
                     self.is_first && self.fits(set, context)
                 }
             };
@@ -107,7 +107,7 @@ impl Applicant<'_> {
     pub fn pause(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> u32 {
         for (_, set) in working_sets(context, candidates) {
             let earlier = set.earlier_turn(self.prompt, context.now);
-            if earlier.is_some_and(|earlier| earlier.state == LeaseState::Held) {
+            if earlier.is_some_and(|earlier| earlier.state == LeaseState::Active) {
                 set.pause(self.prompt, context.now);
             }
         }
@@ -119,37 +119,39 @@ impl Applicant<'_> {
         context: &PickContext<'_>,
         candidate: Candidate,
         set: &WorkingSet,
-    ) -> Conversation {
+    ) -> ConversationState {
         let Some(earlier) = set.earlier_turn(self.prompt, context.now) else {
-            return Conversation::New;
+            return ConversationState::New;
         };
         let tokens = self.prompt.tokens();
         let cached = context.prompt.map_or(0, |prompt| prompt.matched_tokens(candidate));
         match earlier.state {
-            LeaseState::Held => Conversation::Running,
+            LeaseState::Active => ConversationState::Running,
             // Holding a conversation that is still cached would only turn its hit into a miss.
-            LeaseState::Expired if cached >= tokens / 4 * 3 => Conversation::Running,
-            LeaseState::Expired => Conversation::New,
-            LeaseState::Paused => Conversation::Paused,
+            LeaseState::Expired if cached >= tokens / 4 * 3 => ConversationState::Running,
+            LeaseState::Expired => ConversationState::New,
+            LeaseState::Paused => ConversationState::Paused,
         }
     }
 
     /// Whether a running conversation may go on. One that is most of the working set always may,
-    /// since no room would ever be enough for it.
+    /// since pausing it would help nobody.
     fn may_stay(&self, set: &WorkingSet, context: &PickContext<'_>) -> bool {
         let added = set.added_tokens(self.prompt, context.now);
         let is_largest = u64::from(self.prompt.tokens() - added) * 2 > set.tokens();
         is_largest || set.fill_with(added.into()).is_none_or(|fill| fill <= 1.0)
     }
 
-    /// Whether there is room for a new conversation. A prompt needs half of the capacity at most, so
-    /// that a very long one gets its turn, too.
+    /// Whether a new conversation fits. A very long prompt counts as two typical ones, so that the
+    /// whole pool does not drain for it. Its endpoint then pauses others instead.
     fn fits(&self, set: &WorkingSet, context: &PickContext<'_>) -> bool {
         // A server that has not reported its size yet must not get all held requests at once.
         #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 tokens")]
         let (tokens, own) = (set.tokens() as f64, set.capacity_tokens().map(|it| it as f64));
         let Some(capacity) = own.or(context.working_sets.capacity_tokens) else { return true };
-        let added = f64::from(set.added_tokens(self.prompt, context.now)).min(capacity / 2.0);
+        let typical = context.working_sets.context_tokens;
+        let counted_max = (2.0 * typical).clamp(capacity / 8.0, capacity / 2.0);
+        let added = f64::from(set.added_tokens(self.prompt, context.now)).min(counted_max);
         tokens + added <= ADMITTED_FILL_MAX * capacity
     }
 
@@ -159,13 +161,13 @@ impl Applicant<'_> {
         if f64::from(self.added_tokens(context, candidates)) < small_tokens {
             return true;
         }
-        let mut all = Relatives::default();
+        let mut all = ReturnStats::default();
         for (_, set) in working_sets(context, candidates) {
-            let relatives = set.relatives(self.prompt, context.now);
-            all.conversations += relatives.conversations;
-            all.returned += relatives.returned;
+            let stats = set.return_stats(self.prompt, context.now);
+            all.conversations += stats.conversations;
+            all.returned += stats.returned;
         }
-        all.conversations >= RELATIVES_MIN && all.returned * 4 < all.conversations
+        all.conversations >= SIMILAR_MIN && all.returned * 4 < all.conversations
     }
 
     /// The fewest tokens that the request would add to the working set of any candidate.
@@ -178,7 +180,7 @@ impl Applicant<'_> {
 
 /// What a request's conversation is to one endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Conversation {
+enum ConversationState {
     Running,
     Paused,
     New,

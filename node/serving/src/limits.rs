@@ -101,10 +101,13 @@ impl ResourceLimiter {
         self.pools.store(pools as u64, Ordering::Relaxed);
     }
 
-    /// The limit on the bodies that one pool holds for lack of room in its working sets. They wait
-    /// for minutes, and must leave memory for the conversations that are running.
+    /// The limit on the bodies that one pool holds for lack of KV cache capacity. They wait for
+    /// minutes, and must leave memory for the conversations that are running. So all pools together
+    /// stay within the half of the memory that is not reserved.
     pub(crate) fn held_bytes_max(&self) -> u64 {
-        self.limits.bodies_bytes_max / 3
+        let quarter = self.limits.bodies_bytes_max / 4;
+        let pools = self.pools.load(Ordering::Relaxed).max(1);
+        if self.bodies_bytes() <= quarter { quarter } else { quarter / pools }
     }
 
     /// Whether a total usage of `all` is allowed for a pool that itself uses `own`.

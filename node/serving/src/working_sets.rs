@@ -2,7 +2,7 @@
 //! by working set holds. [`convoy_picking::working_set_admission`] has the rule and the order.
 //!
 //! A request that is admitted takes no lock. One that is held stays with its connection, which is
-//! told when to try the pick again. It keeps its place until a pick succeeds, so the next request
+//! told when to try the pick again. It keeps its rank until a pick succeeds, so the next request
 //! is not released before the working set counts this one.
 //!
 //! This state lives as long as the pool, so a reload of the configuration changes none of it.
@@ -27,8 +27,8 @@ use convoy_picking::{
 use self::held::Waiter;
 pub use self::held::{HeldRequest, HoldOutcome, ReleaseContext, RequestToHold};
 
-/// How long a request waits for room before running conversations of lower priority give up theirs.
-/// If there is room already, it is admitted sooner.
+/// How long a request is held before running conversations of lower priority are paused for it. One
+/// that fits already is admitted sooner.
 const YIELD_AFTER: Duration = Duration::from_secs(1);
 
 /// Clones share the state.
@@ -135,7 +135,7 @@ impl PoolWorkingSets {
         i64::from(priority) > self.0.first_priority.load(Relaxed)
     }
 
-    /// Whether a running conversation of `priority` must make room for a held request.
+    /// Whether a running conversation of `priority` must be paused for a held request.
     pub fn must_yield(&self, priority: i32) -> bool {
         i64::from(priority) < self.0.urgent_priority.load(Relaxed)
     }

@@ -91,7 +91,7 @@ pub struct PickStats {
     pub held: Option<HeldStats>,
 }
 
-/// How a request waited for room in the working sets.
+/// How a request waited for KV cache capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeldStats {

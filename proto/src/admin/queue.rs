@@ -15,7 +15,7 @@ pub struct QueueReport {
     pub tenants: Vec<TenantReport>,
     /// The number of tenants omitted from `tenants` to limit its size.
     pub more_tenants: u64,
-    /// The requests that wait for room in the working sets, with or without flow control.
+    /// The requests that wait for KV cache capacity, with or without flow control.
     #[serde(default)]
     pub held: HeldStatus,
 }

@@ -106,7 +106,8 @@ kinds! {
     THRASHING = "thrashing" {
         symptom: "the KV caches evict conversations before they return, and no plugin limits admission",
         effect: "most prompts are prefilled again, so throughput collapses and every request is slow",
-        fix: "add working-set-admission to the configuration's plugins (docs/agents.md)",
+        fix: "add working-set-admission to the configuration's plugins (docs/agents.md); with \
+              disaggregated stages, where it is inactive, add prefill servers",
     }
     OVERLOADED = "overloaded" {
         symptom: "the pool's conversations need more KV cache than its servers have",

@@ -1,4 +1,4 @@
-//! Reports a pool's working sets, and the requests that wait for room in them.
+//! Reports a pool's working sets, and the requests that wait for KV cache capacity.
 
 use std::time::Instant;
 

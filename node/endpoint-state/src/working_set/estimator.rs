@@ -55,7 +55,7 @@ const THRASHING_MISSES_MIN: f64 = 2.0;
 const THRASHING_BUSY_SHARE: f64 = 0.6;
 
 /// An engine with a queue lacks KV cache if its running requests use this share of that.
-const SWAMPED_KV_USAGE: f64 = 0.75;
+const SATURATED_KV_USAGE: f64 = 0.75;
 
 /// Admission control stays active for this long after the last thrashing or held request.
 const COOL_DOWN: Duration = Duration::from_mins(1);
@@ -200,7 +200,7 @@ impl WorkingSetEstimator {
             peer.misses,
             peer.reported_hits,
             peer.busy_share,
-            peer.swamped_share,
+            peer.kv_saturated_share,
             peer.limiting_s,
             peer.confirmed_s,
         ];
@@ -258,18 +258,23 @@ impl WorkingSetEstimator {
         now: Instant,
         elapsed_s: f64,
     ) {
-        let (mut ready, mut busy, mut swamped) = (0.0_f64, 0.0, 0.0);
+        // Without reported hits, misses may only be predictions from a cache size that is too small.
+        // An engine then counts as busy only if it has a queue.
+        let counts_backlog = self.estimates.reported_hits >= 1.0;
+        let (mut ready, mut busy, mut kv_saturated) = (0.0_f64, 0.0, 0.0);
         for endpoint in endpoints.iter().filter(|it| it.ready) {
             let load = endpoint.sample.map(|sample| &sample.load);
             let has_queue = load.and_then(|load| load.waiting_requests).unwrap_or(0) > 0;
             let kv_usage = load.and_then(|load| load.kv_used_ratio).unwrap_or(0.0);
             ready += 1.0;
-            busy += f64::from(has_queue || endpoint.state.latency.backlog_s(latency, now) > 0.0);
-            swamped += f64::from(has_queue && kv_usage >= SWAMPED_KV_USAGE);
+            let is_prefilling = endpoint.state.latency.backlog_s(latency, now) > 0.0;
+            busy += f64::from(has_queue || counts_backlog && is_prefilling);
+            kv_saturated += f64::from(has_queue && kv_usage >= SATURATED_KV_USAGE);
         }
         let (estimates, gain) = (&mut self.estimates, 1.0 - decay(elapsed_s, BUSY_DECAY_S));
         estimates.busy_share += gain * (busy / ready.max(1.0) - estimates.busy_share);
-        estimates.swamped_share += gain * (swamped / ready.max(1.0) - estimates.swamped_share);
+        estimates.kv_saturated_share +=
+            gain * (kv_saturated / ready.max(1.0) - estimates.kv_saturated_share);
     }
 
     /// Starts, prolongs or ends the limiting of admission. Returns whether the pool is thrashing.
@@ -278,9 +283,10 @@ impl WorkingSetEstimator {
         let returned = estimates.hits + estimates.misses;
         let is_missing =
             estimates.misses >= THRASHING_MISSES_MIN.max(THRASHING_MISS_SHARE * returned);
-        let is_swamped = estimates.swamped_share >= THRASHING_BUSY_SHARE && estimates.hits < 1.0;
+        let is_kv_saturated =
+            estimates.kv_saturated_share >= THRASHING_BUSY_SHARE && estimates.hits < 1.0;
         let is_thrashing = estimates.is_reused
-            && (is_swamped || is_missing && estimates.busy_share >= THRASHING_BUSY_SHARE);
+            && (is_kv_saturated || is_missing && estimates.busy_share >= THRASHING_BUSY_SHARE);
         estimates.limiting_s =
             if is_thrashing || is_holding && estimates.is_reused && estimates.has_missed {
                 COOL_DOWN.as_secs_f64()
@@ -326,9 +332,10 @@ impl WorkingSetEstimator {
         let mut lease_s =
             2.0 * estimates.pause_s_squared / estimates.pause_s.max(f64::MIN_POSITIVE);
         if model.reuse > 0.0 {
-            // Conversations that have ended must not keep others out for longer than thrashing
-            // would. A thrashing engine prefills each token 1 / (1 - reuse) times, and leases free
-            // the cache twice as fast as that engine could fill it.
+            // A conversation that has ended occupies the cache until its lease expires, so a long
+            // lease limits throughput. This cap keeps that limit at twice a thrashing engine's:
+            //
+            //     lease ≤ ½ · (time to prefill a whole cache) / (1 − reuse)
             let tokens = u32::try_from(whole(model.context_tokens)).unwrap_or(u32::MAX).max(1);
             let per_token_s =
                 latency.prefill_s(PrefillWork::new(tokens, tokens)) / f64::from(tokens);

@@ -43,6 +43,12 @@ impl Fingerprint {
         self.tokens
     }
 
+    /// Whether this prompt repeats `earlier` and is longer. As the next turn of a conversation, it
+    /// shows that the earlier response has ended, even if no replica saw that.
+    pub(super) fn extends(&self, earlier: &Self) -> bool {
+        self.tokens > earlier.tokens && self.marks.starts_with(&earlier.marks)
+    }
+
     pub(super) fn common_marks(&self, other: &Self) -> usize {
         self.marks.iter().zip(&other.marks).take_while(|(own, other)| own == other).count()
     }

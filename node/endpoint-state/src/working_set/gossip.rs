@@ -143,7 +143,7 @@ fn apply(set: &WorkingSet, message: &replica::Lease, sent_at: Instant) {
     };
     if let Some(known) = set.table.load().leases().find(|lease| lease.id == message.id) {
         known.merge(version);
-        if version.is_paused && known.version().is_paused {
+        if version.is_paused {
             // This replica may still have an earlier turn's lease, which the sender has replaced.
             set.pause(&known.prompt, sent_at);
         }

@@ -15,7 +15,7 @@ use super::{Fingerprint, LeaseState};
 ///
 /// This is also how long a lease lasts whose replica has stopped. The responses that outlast a
 /// replica are the long ones, and a lease that ends too early lets another conversation in. One that
-/// ends too late costs nothing if the next turn extends it.
+/// ends too late is replaced by the conversation's next turn, if there is one.
 pub(super) const RENEWAL_MS: i64 = 240_000;
 
 /// How long an expired or paused lease is remembered.
@@ -29,8 +29,9 @@ pub(super) struct Lease {
     /// Whether the prompt continued an earlier lease soon enough to count as reuse.
     pub(super) is_return: bool,
     used_until_ms: AtomicI64,
+    /// Once set on any replica, this stays set. A conversation resumes with a new lease.
     is_paused: AtomicBool,
-    /// Counts the changes. Of two replicas' versions, the higher one wins.
+    /// Counts the changes of the time. Of two replicas' versions, the higher one wins.
     version: AtomicU32,
     /// Whether the request is running, and this replica observes its response.
     is_running_here: AtomicBool,
@@ -91,7 +92,7 @@ impl Lease {
         } else if self.used_until_ms() < expired_ms {
             LeaseState::Expired
         } else {
-            LeaseState::Held
+            LeaseState::Active
         }
     }
 
@@ -126,18 +127,16 @@ impl Lease {
     /// Returns false if the lease was paused already.
     pub(super) fn pause(&self) -> bool {
         let is_new = !self.is_paused.swap(true, Ordering::Relaxed);
-        if is_new {
-            self.changed();
-        }
+        self.is_changed.fetch_or(is_new, Ordering::Release);
         is_new
     }
 
     /// Applies a peer's `version`, if that is newer.
     pub(super) fn merge(&self, version: LeaseVersion) {
+        self.is_paused.fetch_or(version.is_paused, Ordering::Relaxed);
         let is_own = self.is_running_here.load(Ordering::Acquire);
         if !is_own && self.version.fetch_max(version.number, Ordering::AcqRel) < version.number {
             self.used_until_ms.store(version.used_until_ms, Ordering::Relaxed);
-            self.is_paused.store(version.is_paused, Ordering::Relaxed);
         }
     }
 

@@ -14,8 +14,8 @@ use super::{
     millis,
 };
 
-/// The limit of leases that were used within the longest lease time. Further prompts get none, which
-/// also limits the time that a flood of requests can spend here.
+/// The limit of leases that were used within the longest lease time. It bounds the time that a
+/// flood of requests can spend here.
 pub(super) const LEASES_MAX: usize = 512;
 
 /// The limit of older leases.
@@ -24,6 +24,9 @@ const GHOSTS_MAX: usize = 128;
 /// How many of a prompt's neighbours are searched for an earlier turn. Several are needed only for
 /// a conversation that has forked.
 const SEARCHED_MAX: usize = 8;
+
+/// A peer's lease whose response ended less than this long ago is as new as a running one.
+const GOSSIP_DELAY_MS: i64 = 1000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaseTable {
@@ -124,27 +127,35 @@ impl LeaseTable {
         (best.is_extended() || is_rewritten).then_some((best, own_tokens))
     }
 
-    /// A copy with `lease`, and without the idle leases that it extends and the oldest ghosts.
-    /// `None` if the table is full.
+    /// A copy with `lease`, and without the earlier turns that it extends and the oldest ghosts.
+    /// `None` if the table is full of leases that matter at least as much.
     pub(super) fn with(&self, lease: &Arc<Lease>, now_ms: i64) -> Option<Self> {
         let ghost_ms = now_ms - millis(LEASE_MAX);
         let used = || self.leases().map(|lease| lease.used_until_ms());
         let is_full = used().filter(|&until_ms| until_ms >= ghost_ms).count() >= LEASES_MAX;
         let position = self.position(&lease.prompt);
         let is_replaced = |old: &Lease| {
-            old.used_until_ms() <= now_ms.min(lease.used_until_ms())
-                && lease.prompt.marks.starts_with(&old.prompt.marks)
+            let is_idle = old.used_until_ms() <= now_ms.min(lease.used_until_ms());
+            lease.used_until_ms() >= old.used_until_ms().min(now_ms - GOSSIP_DELAY_MS)
+                && lease.prompt.extends(&old.prompt)
+                || is_idle && lease.prompt.marks.starts_with(&old.prompt.marks)
         };
         let previous = position.checked_sub(1).and_then(|index| self.entries.get(index));
+        let mut evicted = None;
         if is_full && !previous.is_some_and(|previous| is_replaced(&previous.lease)) {
-            return None;
+            let importance = |it: &Lease| (it.is_return, it.prompt.tokens());
+            let idle = self.leases().filter(|it| (ghost_ms..=now_ms).contains(&it.used_until_ms()));
+            let least = idle.min_by_key(|it| importance(it));
+            evicted = Some(least.filter(|least| importance(least) < importance(lease))?.id);
         }
         let mut ghosts: Vec<i64> = used().filter(|&until_ms| until_ms < ghost_ms).collect();
         let mut forgotten_ms = now_ms - GHOST_MS;
         if let Some(excess) = ghosts.len().checked_sub(GHOSTS_MAX) {
             forgotten_ms = forgotten_ms.max(*ghosts.select_nth_unstable(excess).1);
         }
-        let is_kept = |old: &Lease| old.used_until_ms() > forgotten_ms && !is_replaced(old);
+        let is_kept = |old: &Lease| {
+            old.used_until_ms() > forgotten_ms && !is_replaced(old) && Some(old.id) != evicted
+        };
         let (before, after) = self.entries.split_at(position);
         let mut table = Self { entries: Vec::with_capacity(self.entries.len() + 1) };
         table.append(before, is_kept);

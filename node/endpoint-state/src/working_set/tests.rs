@@ -123,7 +123,9 @@ proptest! {
     ) {
         let (endpoint, mut running) = (Endpoint::new(), Vec::new());
         let (mut blocks, mut tolerance) = (BTreeSet::new(), 0);
-        for (runs, keeps_running) in &requests {
+        // The requests that end come first, so that none replaces the lease of a running one.
+        let (later, earlier): (Vec<_>, Vec<_>) = requests.iter().partition(|it| it.1);
+        for (runs, keeps_running) in earlier.into_iter().chain(later) {
             let tracker = endpoint.start(runs);
             if *keeps_running {
                 let chain = chain(runs);
@@ -155,7 +157,7 @@ fn a_turn_takes_over_the_lease_that_it_extends() {
     let earlier = endpoint.earlier_turn(&next).unwrap();
     assert_eq!(
         (earlier.repeated_tokens, earlier.idle_for, earlier.state),
-        (108 * BLOCK_TOKENS, 5 * SECOND, LeaseState::Held)
+        (108 * BLOCK_TOKENS, 5 * SECOND, LeaseState::Active)
     );
     assert_eq!(endpoint.set().added_tokens(&prompt(&next), now()), 20 * BLOCK_TOKENS);
     endpoint.serve(&next);
@@ -202,7 +204,7 @@ fn an_idle_lease_expires_and_is_later_forgotten() {
     let (endpoint, runs) = (Endpoint::new(), [(1, 10)]);
     endpoint.serve(&runs);
     advance(LEASE_MAX);
-    assert_eq!((endpoint.blocks(), endpoint.state(&runs)), (10, Some(LeaseState::Held)));
+    assert_eq!((endpoint.blocks(), endpoint.state(&runs)), (10, Some(LeaseState::Active)));
     advance(SECOND);
     assert_eq!((endpoint.blocks(), endpoint.state(&runs)), (0, Some(LeaseState::Expired)));
     assert_eq!(endpoint.set().added_tokens(&prompt(&runs), now()), 10 * BLOCK_TOKENS);
@@ -230,7 +232,7 @@ fn a_failed_request_keeps_a_lease_only_for_a_running_conversation() {
     assert_eq!(endpoint.blocks(), 0);
     endpoint.serve(&[(2, 10)]);
     endpoint.start(&[(2, 12)]).unwrap().discard();
-    assert_eq!(endpoint.state(&[(2, 12)]), Some(LeaseState::Held));
+    assert_eq!(endpoint.state(&[(2, 12)]), Some(LeaseState::Active));
 }
 
 #[test]
@@ -238,8 +240,8 @@ fn pausing_frees_only_an_idle_conversations_own_blocks() {
     let endpoint = Endpoint::new();
     (1..=2).for_each(|agent| endpoint.serve(&[SYSTEM, (agent, 10)]));
     let _running = endpoint.start(&[SYSTEM, (3, 10)]);
-    for agent in [1, 3] {
-        endpoint.set().pause(&prompt(&[SYSTEM, (agent, 12)]), now());
+    for (agent, blocks) in [(1, 12), (3, 10)] {
+        endpoint.set().pause(&prompt(&[SYSTEM, (agent, blocks)]), now());
     }
     assert_eq!(endpoint.blocks(), 8 + 2 * 10);
     assert_eq!(endpoint.state(&[SYSTEM, (1, 12)]), Some(LeaseState::Paused));
@@ -248,28 +250,48 @@ fn pausing_frees_only_an_idle_conversations_own_blocks() {
 }
 
 #[test]
+fn the_next_turn_replaces_or_pauses_a_lease_whose_end_nobody_saw() {
+    let endpoint = Endpoint::new();
+    for turn in 1..=5 {
+        endpoint.start(&[(1, 10 + turn)]).unwrap().stop_observing();
+        advance(SECOND);
+    }
+    assert_eq!((endpoint.blocks(), endpoint.leases()), (15, 1));
+    endpoint.set().pause(&prompt(&[(1, 16)]), now());
+    assert_eq!(endpoint.blocks(), 0);
+}
+
+#[test]
+fn a_full_table_drops_a_short_prompt_for_a_longer_one() {
+    let endpoint = Endpoint::new();
+    (1..).take(LEASES_MAX).for_each(|text| endpoint.serve(&[(text, 1)]));
+    endpoint.serve(&[(0, 100)]);
+    assert_eq!((endpoint.blocks(), endpoint.leases()), (LEASES_MAX as u64 + 99, LEASES_MAX));
+}
+
+#[test]
 fn pausing_a_prompt_that_was_sent_many_times_at_once_pauses_no_other_conversation() {
     let endpoint = Endpoint::new();
     endpoint.serve(&[SYSTEM, (1, 10)]);
     drop([(); 20].map(|()| endpoint.start(&[SYSTEM, (2, 10)])));
     endpoint.set().pause(&prompt(&[SYSTEM, (2, 12)]), now());
-    assert_eq!(endpoint.state(&[SYSTEM, (1, 12)]), Some(LeaseState::Held));
+    assert_eq!(endpoint.state(&[SYSTEM, (1, 12)]), Some(LeaseState::Active));
     assert_eq!(endpoint.blocks(), 8 + 10);
 }
 
 #[test]
-fn relatives_tell_chats_from_agents() {
+fn return_stats_tell_chats_from_agents() {
     let (endpoint, chat, agent) = (Endpoint::new(), (100, 2), (200, 2));
     for conversation in 0..4 {
         endpoint.serve(&[chat, (conversation, 10)]);
         endpoint.serve(&[agent, (conversation, 10)]);
         endpoint.serve(&[agent, (conversation, 12)]);
     }
-    let relatives = |system| endpoint.set().relatives(&prompt(&[system, (9, 10)]), now());
-    assert_eq!(relatives(chat), Relatives::default(), "they may still return");
+    let stats = |system| endpoint.set().return_stats(&prompt(&[system, (9, 10)]), now());
+    assert_eq!(stats(chat), ReturnStats::default(), "they may still return");
     advance(LEASE_MAX + SECOND);
-    assert_eq!(relatives(chat), Relatives { conversations: 4, returned: 0 });
-    assert_eq!(relatives(agent), Relatives { conversations: 4, returned: 4 });
+    assert_eq!(stats(chat), ReturnStats { conversations: 4, returned: 0 });
+    assert_eq!(stats(agent), ReturnStats { conversations: 4, returned: 4 });
 }
 
 #[test]

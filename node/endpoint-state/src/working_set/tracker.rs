@@ -107,7 +107,7 @@ impl LeaseTracker {
     }
 
     /// Ends the lease of a request that the endpoint did not prefill. A conversation that was
-    /// running keeps its place for the retry.
+    /// running stays in the working set for the retry.
     pub fn discard(mut self) {
         self.check = None;
         if !self.lease.is_return {
@@ -137,7 +137,8 @@ fn count_return(earlier: EarlierTurn, waited: Duration) -> Option<ReuseCounts> {
     let repeated =
         ReuseCounts { repeated_tokens: earlier.repeated_tokens.into(), ..ReuseCounts::default() };
     if earlier.state == LeaseState::Paused {
-        // It returned in time. Its retries since then hide how long it had paused by itself.
+        // Only a conversation that came back within its lease is paused, so this is reuse. The idle
+        // time includes its wait and its retries, and is no sample of the client's pauses.
         return Some(repeated);
     }
     let pause_ms = millis(pause).unsigned_abs();

@@ -120,7 +120,7 @@ fn hold(HeldStats { waited_ms, total_ms, behind }: HeldStats) -> String {
     let (waited, total) = (duration(waited_ms), duration(total_ms));
     let retried =
         if total == waited { String::new() } else { format!("; {total} with earlier tries") };
-    format!("was held for {waited} for room in the working sets, {position}{retried}")
+    format!("was held for {waited} for KV cache capacity, {position}{retried}")
 }
 
 fn queue_position(QueuedBehind { higher_priority, same_priority }: QueuedBehind) -> String {
@@ -266,7 +266,7 @@ mod tests {
             "held": {"waited_ms": 240_000, "total_ms": 481_000, "behind": 7},
         });
         let text = pick_to_text(&serde_json::from_value(pick).unwrap(), &[], None);
-        let expected = "was held for 4m for room in the working sets, behind 7; 8m with earlier tries\n\
+        let expected = "was held for 4m for KV cache capacity, behind 7; 8m with earlier tries\n\
                         was rejected: the caches are full\n";
         assert!(text.ends_with(expected), "{text}");
     }

@@ -55,7 +55,7 @@ mod tests {
         let held = HeldStatus { requests: 3, here: 1, ..HeldStatus::default() };
         for enabled in [false, true] {
             let text = to_text(&QueueReport { enabled, held, ..QueueReport::default() }, None);
-            assert!(text.starts_with("held for room in the working sets: 3 requests"), "{text}");
+            assert!(text.starts_with("held for KV cache capacity: 3 requests"), "{text}");
         }
     }
 

@@ -26,7 +26,7 @@ pub(super) fn write_held(
         line(
             text,
             &format!(
-                "held for room in the working sets: {requests} requests, {here} of them here{oldest}"
+                "held for KV cache capacity: {requests} requests, {here} of them here{oldest}"
             ),
         );
     }
@@ -53,7 +53,7 @@ mod tests {
             ..WorkingSetStatus::default()
         };
         let expected = "working set: 93% of capacity, admission is limited; demand 150%; prefill backlog 12.0s\n\
-                        held for room in the working sets: 9 requests, 4 of them here, the oldest for 42s\n";
+                        held for KV cache capacity: 9 requests, 4 of them here, the oldest for 42s\n";
         assert_eq!(text_of(&status), expected);
     }
 

@@ -173,9 +173,10 @@ fn parts(
 }
 
 /// The settings of admission by working set, if a plugin asks for it. `has_stages` is true if
-/// serving is disaggregated.
+/// serving is disaggregated, and `has_match_limit` if only the start of each prompt is hashed.
 pub(super) fn by_working_set(
     has_stages: bool,
+    has_match_limit: bool,
     declared: &DeclaredPlugins<'_>,
     notices: &mut Vec<String>,
 ) -> Result<Option<AdmissionSettings>, InvalidConfig> {
@@ -187,6 +188,13 @@ pub(super) fn by_working_set(
             plugin.at, plugin.name
         ));
         return Ok(None);
+    }
+    if has_match_limit {
+        notices.push(format!(
+            "{}: {} takes conversations that differ only beyond the match limit for one; remove \
+             maxPrefixTokensToMatch and maxPrefixBlocksToMatch",
+            plugin.at, plugin.name
+        ));
     }
     Ok(Some(settings))
 }

@@ -126,6 +126,7 @@ pub(super) fn check(
     let interval = metrics.as_ref().and_then(|metrics| metrics.source.interval);
     let interval = interval.unwrap_or(overrides.scrape_interval);
     let saturation = saturation.with_scrape_interval(interval, &mut notices);
+    let has_match_limit = prefix.as_ref().is_some_and(|it| it.settings.chain_blocks_max.is_some());
     let fairness_headers = declared.all(kind!(FairnessHeaders));
     let tenant_limiter = || declared.only(kind!(TenantLimiter), "tenant-limiter");
     Ok(ValidConfig {
@@ -136,7 +137,12 @@ pub(super) fn check(
         models: data_layer::models(&declared, &mut notices),
         parsers: parsers(raw, &declared, plugins)?,
         admission: admission::check(saturation, has_stages, &declared),
-        working_set_admission: admission::by_working_set(has_stages, &declared, &mut notices)?,
+        working_set_admission: admission::by_working_set(
+            has_stages,
+            has_match_limit,
+            &declared,
+            &mut notices,
+        )?,
         flow_control: has_flow_control.then_some(flow_settings),
         tenants: tenant_limiter()?.map(|(limits, _)| limits.clone()),
         models_of_all_pools: roles()

@@ -1,10 +1,12 @@
 //! The order of the requests that admission by working set holds, across all replicas.
 //!
 //! ```text
-//! rank = (priority, descending;  the tenant's last turn, under fair queuing;  position)
+//! rank = (priority, descending;  the tenant's last round, under fair queuing;  position)
 //! ```
 //!
-//! Positions and turns come from Lamport clocks, so replicas agree on the order without comparing
+//! A tenant's *round* numbers its last admission, which gives round robin among tenants.
+//!
+//! Positions and rounds come from Lamport clocks, so replicas agree on the order without comparing
 //! times. Each gossips only the rank of its first request, and the replica with the lowest one goes
 //! next. Positions are gossiped, too, and outlive their requests: a client that retries the same
 //! prompt, through any replica, does not start at the back again.
@@ -22,7 +24,11 @@ use std::{
 /// seconds, or within a minute or two if they back off.
 const POSITION_TTL: Duration = Duration::from_mins(5);
 
-/// The limit of positions, and of tenants with a turn. Further retries start at the back.
+/// How long a peer's summary is valid. A replica that holds requests repeats it at every
+/// [pruning](HoldQueue::prune), so nobody waits for one that is gone or has dropped the pool.
+const SUMMARY_TTL: Duration = Duration::from_secs(3);
+
+/// The limit of positions, and of tenants with a round. Further retries start at the back.
 const REMEMBERED_MAX: usize = 8192;
 
 /// The latest changes that are kept for peers. One that is further behind gets the rest with the
@@ -36,12 +42,13 @@ pub struct HoldQueue<T> {
     origin: u64,
     held: BTreeMap<HoldTicket, Entry<T>>,
     tickets: u64,
-    peers: BTreeMap<u64, HeldSummary>,
+    /// Each peer's summary, and when it was sent.
+    peers: BTreeMap<u64, (HeldSummary, Instant)>,
     /// By the hash of the prompt.
     positions: BTreeMap<u64, QueuePosition>,
-    /// Each tenant's last turn, by the hash of its name.
-    turns: BTreeMap<u64, u64>,
-    /// The highest position or turn that any replica is known to have given out.
+    /// Each tenant's last round, by the hash of its name.
+    rounds: BTreeMap<u64, u64>,
+    /// The highest position or round that any replica is known to have given out.
     clock: u64,
     /// This replica's changes with their sequence numbers, oldest first.
     changes: VecDeque<(u64, QueueChange)>,
@@ -68,7 +75,7 @@ pub struct HeldPrompt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HoldRank {
     pub priority: Reverse<i32>,
-    pub tenant_turn: u64,
+    pub tenant_round: u64,
     pub position: u64,
 }
 
@@ -87,7 +94,7 @@ pub struct HeldSummary {
     pub tokens: u64,
     /// When the request that has waited longest was first held.
     pub oldest_at: Option<Instant>,
-    /// The lowest rank among those that are not set aside.
+    /// The lowest rank among those that are not deferred.
     pub first: Option<HoldRank>,
 }
 
@@ -95,7 +102,7 @@ pub struct HeldSummary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueChange {
     Position { prompt: u64, position: QueuePosition },
-    Turn { tenant: u64, turn: u64 },
+    Round { tenant: u64, round: u64 },
 }
 
 #[derive(Debug)]
@@ -103,7 +110,7 @@ struct Entry<T> {
     prompt: HeldPrompt,
     position: QueuePosition,
     /// Whether the requests behind it may pass.
-    is_aside: bool,
+    is_deferred: bool,
     value: T,
 }
 
@@ -115,7 +122,7 @@ impl<T> HoldQueue<T> {
             tickets: 0,
             peers: BTreeMap::new(),
             positions: BTreeMap::new(),
-            turns: BTreeMap::new(),
+            rounds: BTreeMap::new(),
             clock: 0,
             changes: VecDeque::new(),
             last_change: 0,
@@ -131,8 +138,10 @@ impl<T> HoldQueue<T> {
         };
         self.change(QueueChange::Position { prompt: prompt.hash, position });
         self.tickets += 1;
-        self.held
-            .insert(HoldTicket(self.tickets), Entry { prompt, position, is_aside: false, value });
+        self.held.insert(
+            HoldTicket(self.tickets),
+            Entry { prompt, position, is_deferred: false, value },
+        );
         HoldTicket(self.tickets)
     }
 
@@ -144,30 +153,43 @@ impl<T> HoldQueue<T> {
         Some(value)
     }
 
-    /// Removes a request that was admitted, which uses up its tenant's turn.
+    /// Removes a request that was admitted, which uses up its tenant's round.
     pub fn admit(&mut self, ticket: HoldTicket) -> Option<T> {
         let Entry { prompt, value, .. } = self.held.remove(&ticket)?;
         self.positions.remove(&prompt.hash);
         self.last_change += 1;
         if let Some(tenant) = prompt.tenant {
-            self.change(QueueChange::Turn { tenant, turn: self.clock.saturating_add(1) });
+            self.change(QueueChange::Round { tenant, round: self.clock.saturating_add(1) });
         }
         Some(value)
     }
 
-    /// Lets the others pass a request that cannot use the room there is, or returns it to its rank.
-    pub fn set_aside(&mut self, ticket: HoldTicket, is_aside: bool) {
+    /// Lets the others pass a request that cannot use the free capacity, or returns it to its rank.
+    pub fn set_deferred(&mut self, ticket: HoldTicket, is_deferred: bool) {
         if let Some(entry) = self.held.get_mut(&ticket) {
-            self.last_change += u64::from(entry.is_aside != is_aside);
-            entry.is_aside = is_aside;
+            self.last_change += u64::from(entry.is_deferred != is_deferred);
+            entry.is_deferred = is_deferred;
         }
     }
 
     /// The request that is first among those of all replicas, if it is held here.
     pub fn first(&self) -> Option<HoldTicket> {
         let (rank, ticket) = self.ranks().min()?;
-        let peers = self.peers.iter().filter_map(|(&origin, peer)| Some((peer.first?, origin)));
+        let peers =
+            self.peers.iter().filter_map(|(&origin, (peer, _))| Some((peer.first?, origin)));
         peers.min().is_none_or(|peer| (rank, self.origin) < peer).then_some(ticket)
+    }
+
+    /// The requests that are held here and rank behind `ticket`, the last one first.
+    pub fn behind(&self, ticket: HoldTicket) -> Vec<HoldTicket> {
+        let mut ranks: Vec<_> = self.ranks().collect();
+        ranks.sort_unstable();
+        ranks
+            .into_iter()
+            .rev()
+            .map(|(_, other)| other)
+            .take_while(|&other| other != ticket)
+            .collect()
     }
 
     /// The requests that are held here, with their priorities.
@@ -198,7 +220,7 @@ impl<T> HoldQueue<T> {
 
     /// The requests that are held on all replicas.
     pub fn total(&self) -> HeldSummary {
-        self.peers.values().fold(self.local(), |total, peer| HeldSummary {
+        self.peers.values().fold(self.local(), |total, (peer, _)| HeldSummary {
             requests: total.requests.saturating_add(peer.requests),
             tokens: total.tokens.saturating_add(peer.tokens),
             oldest_at: total.oldest_at.into_iter().chain(peer.oldest_at).min(),
@@ -206,8 +228,11 @@ impl<T> HoldQueue<T> {
         })
     }
 
-    /// Renews the positions of waiting requests, and forgets those that have expired.
+    /// Renews the summary and the positions of waiting requests, and forgets what has expired. Call
+    /// it about once a second.
     pub fn prune(&mut self, now: Instant) {
+        self.last_change += u64::from(!self.held.is_empty());
+        self.peers.retain(|_, &mut (_, sent_at)| now < sent_at + SUMMARY_TTL);
         let mut renewed = Vec::new();
         for Entry { prompt, position, .. } in self.held.values_mut() {
             if position.expires_at < now + POSITION_TTL / 2 {
@@ -220,7 +245,7 @@ impl<T> HoldQueue<T> {
         }
         self.positions.retain(|_, position| position.expires_at > now);
         if self.positions.is_empty() {
-            self.turns.clear();
+            self.rounds.clear();
         }
     }
 
@@ -238,8 +263,9 @@ impl<T> HoldQueue<T> {
         let positions = self.positions.iter();
         let positions =
             positions.map(|(&prompt, &position)| QueueChange::Position { prompt, position });
-        let turns = self.turns.iter().map(|(&tenant, &turn)| QueueChange::Turn { tenant, turn });
-        positions.chain(turns).collect()
+        let rounds =
+            self.rounds.iter().map(|(&tenant, &round)| QueueChange::Round { tenant, round });
+        positions.chain(rounds).collect()
     }
 
     /// Applies the summary and the changes of the peer `origin`.
@@ -248,27 +274,23 @@ impl<T> HoldQueue<T> {
         origin: u64,
         summary: HeldSummary,
         changes: impl IntoIterator<Item = QueueChange>,
+        sent_at: Instant,
     ) {
-        self.peers.insert(origin, summary);
+        self.peers.insert(origin, (summary, sent_at));
         for change in changes {
-            // A peer's turn changes the ranks of this replica's requests, too.
+            // A peer's round changes the ranks of this replica's requests, too.
             self.last_change +=
-                u64::from(self.apply(change) && matches!(change, QueueChange::Turn { .. }));
+                u64::from(self.apply(change) && matches!(change, QueueChange::Round { .. }));
         }
     }
 
-    /// Forgets the held requests of the peers for which `keeps` is false.
-    pub fn retain_peers(&mut self, keeps: impl Fn(u64) -> bool) {
-        self.peers.retain(|&origin, _| keeps(origin));
-    }
-
     fn ranks(&self) -> impl Iterator<Item = (HoldRank, HoldTicket)> {
-        let ranked = self.held.iter().filter(|(_, entry)| !entry.is_aside);
+        let ranked = self.held.iter().filter(|(_, entry)| !entry.is_deferred);
         ranked.map(|(&ticket, Entry { prompt, position, .. })| {
-            let turn = prompt.tenant.and_then(|tenant| self.turns.get(&tenant));
+            let round = prompt.tenant.and_then(|tenant| self.rounds.get(&tenant));
             let rank = HoldRank {
                 priority: Reverse(prompt.priority),
-                tenant_turn: turn.copied().unwrap_or(0),
+                tenant_round: round.copied().unwrap_or(0),
                 position: position.number,
             };
             (rank, ticket)
@@ -291,9 +313,9 @@ impl<T> HoldQueue<T> {
                 self.clock = self.clock.max(position.number);
                 remember(&mut self.positions, prompt, position, |it| it.expires_at)
             }
-            QueueChange::Turn { tenant, turn } => {
-                self.clock = self.clock.max(turn);
-                remember(&mut self.turns, tenant, turn, |&turn| turn)
+            QueueChange::Round { tenant, round } => {
+                self.clock = self.clock.max(round);
+                remember(&mut self.rounds, tenant, round, |&round| round)
             }
         }
     }

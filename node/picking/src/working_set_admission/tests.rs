@@ -67,17 +67,17 @@ fn context(pool: &PickFixture) -> PickContext<'_> {
     PickContext { working_sets: MODEL, ..pool.context() }
 }
 
-fn first(prompt: &Fingerprint) -> Applicant<'_> {
-    Applicant { prompt, is_first: true, must_yield: false }
+fn first(prompt: &Fingerprint) -> AdmissionRequest<'_> {
+    AdmissionRequest { prompt, is_first: true, must_yield: false }
 }
 
-fn behind(prompt: &Fingerprint) -> Applicant<'_> {
-    Applicant { is_first: false, ..first(prompt) }
+fn behind(prompt: &Fingerprint) -> AdmissionRequest<'_> {
+    AdmissionRequest { is_first: false, ..first(prompt) }
 }
 
-fn admitted(pool: &PickFixture, applicant: Applicant<'_>) -> Vec<u32> {
+fn admitted(pool: &PickFixture, admission: AdmissionRequest<'_>) -> Vec<u32> {
     let mut admitted = Vec::new();
-    applicant.admit(&context(pool), &pool.candidates(), &mut admitted);
+    admission.admit(&context(pool), &pool.candidates(), &mut admitted);
     admitted.iter().map(|candidate| candidate.0).collect()
 }
 
@@ -92,11 +92,16 @@ fn a_new_conversation_goes_where_it_leaves_headroom_once_it_is_first() {
 }
 
 #[test]
+fn the_pool_does_not_drain_for_a_very_long_prompt() {
+    assert_eq!(admitted(&pool(&[&[240, 240], &[300, 300]]), first(&prompt(99, 5000))), [0]);
+}
+
+#[test]
 fn a_running_conversation_passes_the_queue_unless_it_must_yield() {
     let (pool, turn) = (pool(&[&[300, 300, 300], &[]]), prompt(1, 380));
     assert_eq!(admitted(&pool, behind(&turn)), [0]);
     assert_eq!(admitted(&pool, first(&turn)), [0, 1]);
-    assert_eq!(admitted(&pool, Applicant { must_yield: true, ..behind(&turn) }), HELD);
+    assert_eq!(admitted(&pool, AdmissionRequest { must_yield: true, ..behind(&turn) }), HELD);
 }
 
 #[test]
@@ -128,7 +133,7 @@ fn small_requests_and_chats_are_never_held() {
     let (mut pool, new) = (pool(&[&[100; 20]]), prompt(99, 200));
     assert_eq!(admitted(&pool, behind(&new)), HELD);
     advance(&mut pool, MODEL.lease * 2);
-    assert_eq!(admitted(&pool, behind(&new)), [0], "none of its relatives has returned");
+    assert_eq!(admitted(&pool, behind(&new)), [0], "no similar conversation has returned");
 }
 
 #[test]
@@ -166,11 +171,11 @@ impl Replicas {
     }
 
     fn gossip(&mut self) {
-        // A turn changes the receiver's ranks, which takes a second round.
+        // A tenant's round changes the receiver's ranks, which must be gossiped again.
         for from in [0, 1, 0, 1] {
             let (summary, changes) =
                 (self.queues[from].local(), self.queues[from].changes(Some(0)));
-            self.queues[1 - from].receive(from as u64, summary, changes);
+            self.queues[1 - from].receive(from as u64, summary, changes, self.now);
         }
     }
 
@@ -228,6 +233,9 @@ fn requests_do_not_wait_for_a_replica_that_is_gone() {
     replicas.push(0, 1, 0, None);
     let ticket = replicas.push(1, 2, 0, None);
     assert_eq!(replicas.queues[1].first(), None);
-    replicas.queues[1].retain_peers(|_| false);
+    let sent = replicas.queues[0].last_change();
+    replicas.now += Duration::from_secs(5);
+    replicas.queues.iter_mut().for_each(|queue| queue.prune(replicas.now));
     assert_eq!(replicas.queues[1].first(), Some(ticket));
+    assert!(replicas.queues[0].last_change() > sent, "a replica that is alive sends it again");
 }

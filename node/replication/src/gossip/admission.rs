@@ -51,13 +51,6 @@ pub(super) fn receive(pools: &Pools, origin: u64, messages: &[PoolAdmission], se
     }
 }
 
-/// Forgets the held requests of the peers for which `is_alive` is false.
-pub(super) fn retain_peers(pools: &Pools, is_alive: impl Fn(u64) -> bool, now: Instant) {
-    for (_, sets) in named(pools) {
-        sets.retain_peers(&is_alive, now);
-    }
-}
-
 /// The pools with their names in frames. A single pool has none, since replicas may differ in it.
 fn named(pools: &Pools) -> impl Iterator<Item = (&str, &PoolWorkingSets)> {
     pools.served().iter().map(|pool| {

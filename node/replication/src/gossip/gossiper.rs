@@ -271,11 +271,7 @@ impl Gossiper {
         let status = self.mesh.prune(now);
         self.parts.view.token_lengths().retain_replicas(|start| self.mesh.knows(start));
         let silent: Vec<u64> = self.mesh.silent(now).collect();
-        let is_alive = |start| self.mesh.knows(start) && !silent.contains(&start);
-        self.queues.forget_unless(is_alive);
-        if let Some(pools) = self.parts.handle.pools() {
-            admission::retain_peers(&pools.load(), is_alive, now);
-        }
+        self.queues.forget_unless(|start| self.mesh.knows(start) && !silent.contains(&start));
         // Local requests must not yield to those of a silent peer.
         for replica in silent {
             self.queues.forget(replica);

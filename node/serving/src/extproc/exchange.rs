@@ -74,7 +74,7 @@ enum NoPick {
     Rejected(Rejection),
     /// The request has to wait in the admission queue.
     Enqueue,
-    /// The request has to wait for room in the working sets.
+    /// The request has to wait for KV cache capacity.
     Hold(NotAdmitted),
     NoRequest,
 }
@@ -96,7 +96,7 @@ pub struct Exchange {
     accounted_bytes: usize,
     /// Set while the request waits in the admission queue.
     queued: Option<QueueEntry>,
-    /// Set while the request waits for room in the working sets.
+    /// Set while the request waits for KV cache capacity.
     holding: Option<Box<Holding>>,
     /// The request's charge against its tenant's rate limits, until the response ends.
     rate_limit_charge: Option<Box<RateLimitCharge>>,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use convoy_picking::{
     endpoints::{PoolEndpoint, PrefillEstimate, PrefillWork, TOKENS_MIN, View},
     scheduling::{Candidate, Decision, NoEndpoint, PickContext, PickScratch, SessionMatches},
-    working_set_admission::Applicant,
+    working_set_admission::AdmissionRequest,
 };
 use convoy_runtime::clock;
 use smallvec::SmallVec;
@@ -39,7 +39,7 @@ pub(super) enum Unpicked {
     Held(NotAdmitted),
 }
 
-/// A request for which the working sets have no room.
+/// A request that does not fit in any working set.
 #[derive(Debug)]
 pub(super) struct NotAdmitted {
     pub(super) conversation: Conversation,
@@ -274,14 +274,14 @@ impl<'a> PickSteps<'a> {
             return Ok(self.schedule(context, self.candidates, random, scratch, pick)?);
         };
         let sets = &self.service.working_sets;
-        let applicant = Applicant {
+        let admission = AdmissionRequest {
             prompt: &conversation.prompt,
             is_first: self.waited.is_first || sets.is_first(context.priority),
             must_yield: sets.must_yield(context.priority),
         };
         let mut admitted = Vec::new();
-        applicant.admit(context, self.candidates, &mut admitted);
-        // Waiting for room is better than going to an endpoint that is failing.
+        admission.admit(context, self.candidates, &mut admitted);
+        // Being held is better than going to an endpoint that is failing.
         let without_ejected = PickContext { ejected: &[], ..*context };
         if self.schedule(&without_ejected, &admitted, random, scratch, pick).is_ok() {
             return Ok(());
@@ -293,7 +293,7 @@ impl<'a> PickSteps<'a> {
         if decision.is_some_and(|decision| context.ejected.contains(&decision.first())) {
             return Ok(());
         }
-        let added_tokens = applicant.pause(context, self.candidates);
+        let added_tokens = admission.pause(context, self.candidates);
         Err(Unpicked::Held(NotAdmitted { conversation: conversation.clone(), added_tokens }))
     }
 

@@ -46,7 +46,7 @@ pub struct PoolService {
     pub view: PublishedView,
     /// The pool's latency model.
     pub latency: PublishedLatency,
-    /// The model of the pool's working sets, and the requests that wait for room in them.
+    /// The model of the pool's working sets, and the requests that wait for KV cache capacity.
     pub working_sets: PoolWorkingSets,
     /// The configuration, with its plugins.
     pub config: ValidConfig,
@@ -150,7 +150,7 @@ impl PoolService {
         now: Instant,
     ) -> ReleaseContext<'a> {
         let (latency, load_age_max) = (self.latency.load(), self.options.load_age_max);
-        ReleaseContext { view, latency, load_age_max, flow_control: self.queue.as_ref(), now }
+        ReleaseContext { view, latency, load_age_max, now }
     }
 
     /// Counts a stream until [`Self::stream_closed`], or rejects it at the stream limit.

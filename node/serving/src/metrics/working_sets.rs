@@ -38,7 +38,7 @@ impl WorkingSetMetrics {
     }
 
     fn encode_holds(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Requests that this replica holds until the working sets have room.";
+        let help = "Requests that this replica holds until their conversations fit.";
         encode_gauge(
             encoder,
             "convoy_held_requests",
@@ -93,7 +93,7 @@ fn encode_demand(encoder: &mut DescriptorEncoder<'_>, demand: &PoolDemand) -> fm
         ),
         (
             "convoy_pool_held_requests",
-            "Requests that all replicas together hold until the working sets have room.",
+            "Requests that all replicas together hold until their conversations fit.",
             as_f64(demand.held.requests),
         ),
     ];

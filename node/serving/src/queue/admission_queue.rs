@@ -167,16 +167,6 @@ impl AdmissionQueue {
         is_below(saturation, settings.ceiling(priority, saturation, 1))
     }
 
-    /// Dispatches a request that has waited elsewhere, if the pool has capacity for it and nothing of
-    /// a higher priority is queued. It is older than the queued requests of its own priority.
-    pub(crate) fn try_dispatch(&self, priority: i32, now: Instant) -> Option<DispatchPermit> {
-        let is_outranked = i64::from(priority) < self.0.first_priority.load(Ordering::Relaxed);
-        let (capacity, _) = self.capacity(now);
-        let ceiling = self.settings().ceiling(priority, capacity.saturation(), 1);
-        (!is_outranked && capacity.has_headroom(0.0, ceiling))
-            .then(|| DispatchPermit::new(&self.0.released))
-    }
-
     /// Queues a request. Its verdict is sent to `address`.
     pub fn push(
         &self,
@@ -263,7 +253,7 @@ impl AdmissionQueue {
 
     /// Dispatches the requests that fit, expires those that timed out, and evicts in-flight ones if
     /// necessary. Returns false if there is nothing to do until the next request arrives.
-    pub(super) fn dispatch(&self, now: Instant) -> bool {
+    pub(crate) fn dispatch(&self, now: Instant) -> bool {
         let (capacity, pool_is_empty) = self.capacity(now);
         let mut waiting = self.lock();
         let WaitingRequests { queue, waiters, peers, .. } = &mut *waiting;

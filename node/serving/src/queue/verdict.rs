@@ -13,9 +13,8 @@ use tokio::sync::mpsc;
 pub enum QueueVerdict {
     /// The request may proceed to its pick.
     Released(DispatchPermit),
-    /// The request was held for lack of room in the working sets, and its pick may now succeed.
-    /// Under flow control, it has a permit like a released one.
-    TryAgain { is_first: bool, permit: Option<DispatchPermit> },
+    /// The request was held for lack of KV cache capacity, and its pick may now succeed.
+    TryAgain { is_first: bool },
     /// The request timed out in the queue.
     Expired { pool_is_empty: bool },
     /// The request was in flight, and must be aborted to free capacity for another.

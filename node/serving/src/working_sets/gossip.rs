@@ -8,7 +8,7 @@ use std::{
 };
 
 use convoy_picking::working_set_admission::{HeldSummary, HoldRank, QueueChange, QueuePosition};
-use convoy_proto::replica::{self, HoldPosition, PoolAdmission, TenantTurn};
+use convoy_proto::replica::{self, HoldPosition, PoolAdmission, TenantRound};
 
 use super::{PoolWorkingSets, lock};
 
@@ -35,8 +35,8 @@ impl PoolWorkingSets {
                 held_requests: requests,
                 held_tokens: tokens,
                 longest_wait_ms: oldest_at.map_or(0, |at| millis(at, now)),
-                first: first.map(|HoldRank { priority, tenant_turn, position }| {
-                    replica::HoldRank { priority: priority.0, tenant_turn, position }
+                first: first.map(|HoldRank { priority, tenant_round, position }| {
+                    replica::HoldRank { priority: priority.0, tenant_round, position }
                 }),
                 estimates,
                 ..PoolAdmission::default()
@@ -51,8 +51,8 @@ impl PoolWorkingSets {
                         expires_in_ms: millis(now, position.expires_at),
                     });
                 }
-                QueueChange::Turn { tenant, turn } => {
-                    message.turns.push(TenantTurn { tenant, turn });
+                QueueChange::Round { tenant, round } => {
+                    message.rounds.push(TenantRound { tenant, round });
                 }
             }
         }
@@ -72,7 +72,7 @@ impl PoolWorkingSets {
             oldest_at: (message.held_requests > 0).then(|| before(message.longest_wait_ms)),
             first: message.first.map(|first| HoldRank {
                 priority: Reverse(first.priority),
-                tenant_turn: first.tenant_turn,
+                tenant_round: first.tenant_round,
                 position: first.position,
             }),
         };
@@ -84,13 +84,12 @@ impl PoolWorkingSets {
                 expires_at: sent_at + time(it.expires_in_ms),
             },
         });
-        let turns =
-            message.turns.iter().map(|it| QueueChange::Turn { tenant: it.tenant, turn: it.turn });
-        self.change(sent_at, |state| state.queue.receive(origin, summary, positions.chain(turns)));
-    }
-
-    /// Stops waiting for the held requests of the peers for which `is_alive` is false.
-    pub fn retain_peers(&self, is_alive: impl Fn(u64) -> bool, now: Instant) {
-        self.change(now, |state| state.queue.retain_peers(is_alive));
+        let rounds = message
+            .rounds
+            .iter()
+            .map(|it| QueueChange::Round { tenant: it.tenant, round: it.round });
+        self.change(sent_at, |state| {
+            state.queue.receive(origin, summary, positions.chain(rounds), sent_at)
+        });
     }
 }

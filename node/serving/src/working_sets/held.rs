@@ -8,13 +8,13 @@ use std::{
 use convoy_picking::{
     endpoints::{Fingerprint, PoolLatency, View},
     scheduling::{Candidates, PickContext},
-    working_set_admission::{Applicant, HeldPrompt, HoldTicket},
+    working_set_admission::{AdmissionRequest, HeldPrompt, HoldTicket},
 };
 use convoy_proto::hot::HeaderList;
 use convoy_runtime::clock;
 
 use super::{HoldState, PoolWorkingSets};
-use crate::queue::{AdmissionQueue, EnqueueError, QueueVerdict, ReplyAddress};
+use crate::queue::{EnqueueError, QueueVerdict, ReplyAddress};
 
 /// How many held requests are examined at a time, in rotation, besides the first. Any of them may
 /// go once another request of its conversation has been admitted.
@@ -23,7 +23,7 @@ const SWEPT_MAX: usize = 8;
 /// How often positions are renewed and forgotten.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time between two picks of a request, if the first found room only where filters forbid it.
+/// The time between two picks of a request, if it fits only where filters forbid it to go.
 /// Others may pass it meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -45,8 +45,7 @@ pub struct ReleaseContext<'a> {
     pub view: &'a View,
     pub latency: PoolLatency,
     pub load_age_max: Duration,
-    /// The queue of flow control, whose limits released requests must respect.
-    pub flow_control: Option<&'a AdmissionQueue>,
+
     pub now: Instant,
 }
 
@@ -58,7 +57,9 @@ pub struct HeldRequest {
     /// When this request was held, and when its prompt was first, perhaps before a retry.
     pub since: Instant,
     pub first_since: Instant,
-    /// The requests that all replicas held at that time.
+    /// When it is rejected; `None` for never.
+    pub deadline: Option<Instant>,
+    /// The requests that all replicas held when it came.
     pub behind: u64,
     /// Whether it was released as the first of them.
     pub is_first: bool,
@@ -72,7 +73,7 @@ pub enum HoldOutcome {
     Expired,
     /// Its client disconnected, or its replica or pool went away.
     Cancelled,
-    /// It was rejected at once, because held requests use too much memory.
+    /// It was rejected early, because held requests use too much memory.
     Overflowed,
 }
 
@@ -90,16 +91,16 @@ pub(super) struct Waiter {
 enum WaiterState {
     Waiting,
     /// Others may pass it until this time.
-    SetAside(Instant),
+    Deferred(Instant),
     /// Its connection has been told to pick.
     Released,
     /// Its connection has been told to reject it.
-    Expired,
+    Rejected(HoldOutcome),
 }
 
 impl PoolWorkingSets {
-    /// Holds a request, unless the held bodies would then exceed `bytes_max`. Even in that case it
-    /// gets a position for its retry.
+    /// Holds a request. If the held bodies would exceed `bytes_max`, the last in the order are
+    /// rejected, which may be this one. They keep their positions for their retries.
     pub fn hold(
         &self,
         request: RequestToHold,
@@ -108,10 +109,12 @@ impl PoolWorkingSets {
     ) -> Result<HeldRequest, EnqueueError> {
         self.change(now, |state| {
             let (behind, held, bytes) = (state.queue.total().requests, request.held, request.bytes);
+            let deadline = request.deadline;
             let ticket =
                 state.queue.push(held, Waiter { request, state: WaiterState::Waiting }, now);
             let is_closed = self.0.is_closed.load(Relaxed);
-            if is_closed || state.bytes.saturating_add(bytes) > bytes_max {
+            let excess = state.bytes.saturating_add(bytes).saturating_sub(bytes_max).min(bytes);
+            if is_closed || excess > 0 && !state.reject_behind(ticket, excess) {
                 state.queue.remove(ticket, now);
                 self.count(if is_closed {
                     HoldOutcome::Cancelled
@@ -128,6 +131,7 @@ impl PoolWorkingSets {
                 ticket,
                 since: now,
                 first_since,
+                deadline,
                 behind,
                 is_first: false,
             })
@@ -170,18 +174,12 @@ impl PoolWorkingSets {
                 }
                 candidates.find_serving(pool.view, None, pool.now, pool.load_age_max);
                 let (prompt, must_yield) = (&*waiter.request.prompt, self.must_yield(priority));
-                let applicant = Applicant { prompt, is_first, must_yield };
-                applicant.admit(&context, candidates.preferred(), &mut admitted);
+                let admission = AdmissionRequest { prompt, is_first, must_yield };
+                admission.admit(&context, candidates.preferred(), &mut admitted);
                 if admitted.is_empty() && context.working_sets.limits_admission {
                     continue;
                 }
-                // Under flow control, the request takes a place in the pool like any other.
-                let permit =
-                    match pool.flow_control.map(|queue| queue.try_dispatch(priority, pool.now)) {
-                        Some(None) => continue,
-                        permit => permit.flatten(),
-                    };
-                waiter.send(QueueVerdict::TryAgain { is_first, permit }, WaiterState::Released);
+                waiter.send(QueueVerdict::TryAgain { is_first }, WaiterState::Released);
             }
         });
     }
@@ -198,9 +196,9 @@ impl HeldRequest {
     pub fn wait_again(&self, now: Instant) {
         self.sets.change(now, |state| {
             if let Some(waiter) = state.queue.get_mut(self.ticket) {
-                waiter.state = WaiterState::SetAside(now + RETRY_INTERVAL);
+                waiter.state = WaiterState::Deferred(now + RETRY_INTERVAL);
             }
-            state.queue.set_aside(self.ticket, true);
+            state.queue.set_deferred(self.ticket, true);
         });
     }
 
@@ -222,33 +220,60 @@ impl Drop for HeldRequest {
         self.sets.change(now, |state| {
             let Some(waiter) = state.queue.remove(self.ticket, now) else { return };
             state.bytes -= waiter.request.bytes;
-            let is_expired = waiter.state == WaiterState::Expired;
-            self.sets.count(if is_expired { HoldOutcome::Expired } else { HoldOutcome::Cancelled });
+            self.sets.count(match waiter.state {
+                WaiterState::Rejected(outcome) => outcome,
+                _ => HoldOutcome::Cancelled,
+            });
         });
     }
 }
 
 impl HoldState {
-    /// Expires the requests that are overdue, and returns those that were set aside to their ranks.
+    /// Expires the requests that are overdue, and returns those that were deferred to their ranks.
     fn on_time(&mut self, now: Instant) {
         let mut returning = Vec::new();
         for (ticket, _, waiter) in self.queue.iter_mut() {
-            if matches!(waiter.state, WaiterState::SetAside(until) if until <= now) {
+            if matches!(waiter.state, WaiterState::Deferred(until) if until <= now) {
                 waiter.state = WaiterState::Waiting;
                 returning.push(ticket);
             }
             let is_overdue = waiter.request.deadline.is_some_and(|deadline| deadline <= now);
             if is_overdue && waiter.state == WaiterState::Waiting {
-                waiter.send(QueueVerdict::Expired { pool_is_empty: false }, WaiterState::Expired);
+                waiter.reject(HoldOutcome::Expired);
             }
         }
         for ticket in returning {
-            self.queue.set_aside(ticket, false);
+            self.queue.set_deferred(ticket, false);
         }
         if self.pruned_at.is_none_or(|at| now >= at + PRUNE_INTERVAL) {
             self.pruned_at = Some(now);
             self.queue.prune(now);
         }
+    }
+
+    /// Frees `bytes` by rejecting requests behind `ticket`. If they have too few, it rejects none
+    /// and returns false.
+    fn reject_behind(&mut self, ticket: HoldTicket, bytes: u64) -> bool {
+        let (mut rejected, mut freed) = (Vec::new(), 0);
+        for other in self.queue.behind(ticket) {
+            let waiter = self.queue.get_mut(other).filter(|it| it.state == WaiterState::Waiting);
+            if let Some(waiter) = waiter
+                && freed < bytes
+            {
+                freed += waiter.request.bytes;
+                rejected.push(other);
+            }
+        }
+        if freed < bytes {
+            return false;
+        }
+        for other in rejected {
+            if let Some(waiter) = self.queue.get_mut(other) {
+                self.bytes -= std::mem::take(&mut waiter.request.bytes);
+                waiter.reject(HoldOutcome::Overflowed);
+            }
+        }
+        true
     }
 
     /// The next requests in the rotation.
@@ -262,6 +287,9 @@ impl HoldState {
 }
 
 impl Waiter {
+    fn reject(&mut self, outcome: HoldOutcome) {
+        self.send(QueueVerdict::Expired { pool_is_empty: false }, WaiterState::Rejected(outcome));
+    }
     fn send(&mut self, verdict: QueueVerdict, next: WaiterState) {
         self.request.address.clone().send(verdict);
         self.state = next;

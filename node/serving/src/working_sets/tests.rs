@@ -5,6 +5,7 @@ use convoy_http2::StreamId;
 use convoy_picking::{
     config::ConfigSource,
     endpoints::{Fingerprint, LeaseRequest, LeaseTracker},
+    working_set_admission::HeldPrompt,
 };
 use convoy_proto::{
     ext_proc::{ProcessingRequest, ProcessingResponse},
@@ -38,6 +39,7 @@ struct Pool {
 
 struct Stream {
     exchange: Exchange,
+    address: ReplyAddress,
     verdicts: mpsc::UnboundedReceiver<(StreamId, QueueVerdict)>,
     replies: Vec<ProcessingResponse>,
 }
@@ -118,12 +120,12 @@ impl Pool {
     fn request(&mut self, prompt: &str) -> Stream {
         let (connection, verdicts) = mpsc::unbounded_channel();
         let exchange = Exchange::open(&self.context, self.now);
-        let mut stream = Stream { exchange, verdicts, replies: Vec::new() };
+        let address = ReplyAddress { connection, stream: StreamId::default() };
+        let mut stream = Stream { exchange, address, verdicts, replies: Vec::new() };
         let body = format!(r#"{{"model":"m","prompt":"{prompt}"}}"#);
         let messages = messages::request(&[(":path", "/v1/completions")], body);
         if messages.map(|message| self.send(&mut stream, &message))[1] == Flow::Enqueue {
-            let address = ReplyAddress { connection, stream: StreamId::default() };
-            stream.exchange.enqueue(address, &mut self.context, self.now);
+            stream.exchange.enqueue(stream.address.clone(), &mut self.context, self.now);
             self.collect(&mut stream);
         }
         stream
@@ -144,7 +146,11 @@ impl Pool {
     /// Handles the stream's verdicts, and returns all its picks and rejections so far.
     fn outcomes(&mut self, stream: &mut Stream) -> Vec<String> {
         while let Ok((_, verdict)) = stream.verdicts.try_recv() {
-            stream.exchange.on_verdict(verdict, &mut self.context, self.now).unwrap();
+            if stream.exchange.on_verdict(verdict, &mut self.context, self.now).unwrap()
+                == Flow::Enqueue
+            {
+                stream.exchange.enqueue(stream.address.clone(), &mut self.context, self.now);
+            }
             self.collect(stream);
         }
         let outcome = |reply| {
@@ -167,7 +173,7 @@ impl Pool {
 }
 
 #[test]
-fn held_requests_get_one_reply_each_in_their_order_when_there_is_room() {
+fn held_requests_get_one_reply_each_in_their_order_once_they_fit() {
     let (mut pool, lease) = Pool::full(ADMISSION);
     let [mut first, mut second] = ["a", "b"].map(|letter| pool.start(letter));
     pool.advance(5);
@@ -249,14 +255,34 @@ fn released_requests_respect_the_concurrency_limit_of_flow_control() {
     );
     let [mut first, mut second] = ["a", "b"].map(|letter| pool.start(letter));
     lease.discard();
-    for _ in 0..3 {
-        pool.advance(1);
-        assert_eq!(pool.outcomes(&mut first), [PICKED]);
-        assert_eq!(pool.outcomes(&mut second), NO_REPLY);
-    }
-    first.exchange.close(&pool.context);
     pool.advance(1);
+    assert_eq!(pool.outcomes(&mut first), [PICKED]);
+    assert_eq!(pool.outcomes(&mut second), NO_REPLY);
+    first.exchange.close(&pool.context);
+    pool.context.service.queue.as_ref().unwrap().dispatch(pool.now);
     assert_eq!(pool.outcomes(&mut second), [PICKED]);
+}
+
+#[test]
+fn when_memory_is_short_the_last_requests_in_the_order_are_rejected() {
+    let (sets, now) = (PoolWorkingSets::new(0), clock::now());
+    let hold = |hash, priority| {
+        let (connection, verdicts) = mpsc::unbounded_channel();
+        let request = RequestToHold {
+            prompt: Arc::new(Fingerprint::new(|at| (at == 0).then_some(hash), 64, 64).unwrap()),
+            held: HeldPrompt { hash, priority, tenant: None, tokens: 64 },
+            bytes: 10,
+            deadline: None,
+            address: ReplyAddress { connection, stream: StreamId::default() },
+        };
+        sets.hold(request, 20, now).ok().map(|held| (held, verdicts))
+    };
+    let [first, second] = [1, 2].map(|hash| hold(hash, 0).unwrap());
+    assert!(hold(3, 0).is_none());
+    let urgent = hold(4, 1).unwrap();
+    assert_eq!([&first, &second, &urgent].map(|(_, verdicts)| verdicts.len()), [0, 1, 0]);
+    drop(second);
+    assert_eq!(sets.outcomes(HoldOutcome::Overflowed), 2);
 }
 
 /// Twelve agents send one request at a time to two engines, each of which has room for eight.

@@ -51,6 +51,15 @@ fn thunder_agent_loads_in_all_its_roles_with_a_notice() {
 }
 
 #[test]
+fn a_match_limit_gets_a_notice() {
+    let config = valid(
+        "plugins: [{type: working-set-admission}, \
+         {type: approx-prefix-cache-producer, parameters: {maxPrefixTokensToMatch: 16384}}]",
+    );
+    assert!(config.notices.iter().any(|it| it.contains("beyond the match limit")));
+}
+
+#[test]
 fn nothing_is_held_under_disaggregation_and_a_notice_says_so() {
     let config = valid(
         "plugins: [{type: always-disagg-pd-decider}, {type: disagg-profile-handler, \

@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) enum Holding {
     /// It has yet to get an address for its verdicts.
-    Due(NotAdmitted),
+    Pending(NotAdmitted),
     Held(HeldRequest),
 }
 
@@ -68,7 +68,7 @@ impl Exchange {
     pub(super) fn held(&mut self) -> Option<&mut HeldRequest> {
         match self.holding.as_deref_mut()? {
             Holding::Held(held) => Some(held),
-            Holding::Due(_) => None,
+            Holding::Pending(_) => None,
         }
     }
 
@@ -100,7 +100,7 @@ impl Exchange {
             held.wait_again(now);
             return Flow::Open;
         }
-        self.holding = Some(Box::new(Holding::Due(not_admitted)));
+        self.holding = Some(Box::new(Holding::Pending(not_admitted)));
         Flow::Enqueue
     }
 

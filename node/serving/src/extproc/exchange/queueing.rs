@@ -43,9 +43,12 @@ impl Exchange {
         context: &mut ThreadContext,
         now: Instant,
     ) -> Flow {
-        if let Some(Holding::Due(not_admitted)) = self.holding.take().map(|holding| *holding) {
+        let pending = self.holding.take_if(|holding| matches!(**holding, Holding::Pending(_)));
+        if let Some(Holding::Pending(not_admitted)) = pending.map(|holding| *holding) {
             return self.hold(not_admitted, address, context, now);
         }
+        let hold_deadline = self.held().and_then(|held| held.deadline);
+        let hold_left = hold_deadline.map(|at| at.saturating_duration_since(now));
         let ThreadContext { service, prompt, .. } = context;
         let (Some(queue), Some(request)) = (&service.queue, &self.request) else {
             return Flow::Open;
@@ -64,7 +67,7 @@ impl Exchange {
             arrived_at: now,
             prefill_time,
             deadline: request.ttft_objective().map(|within| self.record.started_at + within),
-            wait_max: request.wait_max(),
+            wait_max: request.wait_max().into_iter().chain(hold_left).min(),
         };
         match queue.push(&waiting, address) {
             Ok(queued) => {
@@ -83,7 +86,7 @@ impl Exchange {
         }
     }
 
-    /// Whether the request waits for a verdict, from flow control or for room in the working sets.
+    /// Whether the request waits for a verdict, from flow control or for KV cache capacity.
     pub fn is_queued(&self) -> bool {
         self.queued.is_some() || self.holding.is_some()
     }
@@ -118,15 +121,22 @@ impl Exchange {
         let was_waiting = self.is_queued();
         self.record_hold(now);
         if let Some(QueueEntry { queued, since, .. }) = self.queued.take() {
-            self.record.queued = Some(now.saturating_duration_since(since));
+            let earlier = self.record.queued.unwrap_or_default();
+            self.record.queued = Some(earlier + now.saturating_duration_since(since));
             self.record.queued_behind = Some(queued.behind);
         }
         let rejection = match verdict {
             QueueVerdict::Evicted => return Ok(self.evict(context)),
             _ if !was_waiting => return Ok(Flow::Open),
-            QueueVerdict::TryAgain { is_first, permit: _permit } => {
+            QueueVerdict::TryAgain { is_first } => {
                 if let Some(held) = self.held() {
                     held.is_first = is_first;
+                }
+                // The pool may have become saturated meanwhile, so flow control applies again.
+                if let Some(request) = &self.request
+                    && !can_skip_queue(request, &mut self.record, context, now)
+                {
+                    return Ok(Flow::Enqueue);
                 }
                 return self.reply(NextAction::Pick, Vec::new(), context, now);
             }
@@ -215,7 +225,7 @@ pub(super) fn can_skip_queue(
     };
     let has_capacity = queue.has_capacity(record.priority, &pool, candidates.preferred());
     if has_capacity {
-        record.queued = Some(Duration::ZERO);
+        record.queued.get_or_insert_default();
         bypass_counters.count(record.priority, queue.metrics());
     }
     has_capacity
