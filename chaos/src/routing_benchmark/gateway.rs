@@ -24,16 +24,12 @@ use futures_util::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnorde
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    request::{Request, response_messages},
+    request::{Request, RequestId, response_messages},
     servers::{ModelServers, Submission},
 };
 use crate::simulation::{
     ext_proc::SimulatedStream, gateway::COMPLETION_HEADERS, replica::ReplicaMetrics,
 };
-
-/// The number of one attempt to send a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RequestId(pub(super) usize);
 
 /// What happens to a request. `Completed`, `Rejected` and `TimedOut` end it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,6 +11,10 @@ use convoy_proto::ext_proc::ProcessingRequest;
 
 use crate::simulation::gateway::MODEL;
 
+/// The number of one attempt to send a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RequestId(pub(super) usize);
+
 const FIRST_TOKEN: &str = "data: {\"choices\":[{\"text\":\"a\"}]}\n\n";
 
 /// One request, in the two forms that a replica and an engine need.

@@ -21,7 +21,7 @@ use convoy_scrape::{Dial, DialledSocket};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::gateway::RequestId;
+use super::request::RequestId;
 use crate::simulation::{
     engines::connect_in_memory,
     pool::{self, SimulatedDiscovery},

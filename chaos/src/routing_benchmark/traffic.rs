@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     deployment::{self, Deployment, Replication},
-    gateway::{Clients, Event, Gateway, RequestId},
+    gateway::{Clients, Event, Gateway},
     parse_duration, parse_rate,
-    request::Request,
+    request::{Request, RequestId},
     servers::{ModelServers, dense_8b_timing, engine_settings, linear_timing},
 };
 

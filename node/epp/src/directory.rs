@@ -24,13 +24,13 @@ use convoy_picking::{
 use convoy_runtime::clock;
 use convoy_serving::{
     extproc::{ExtProcOptions, PoolService, ProcessService, RecentPicks, ResponseObservation},
-    metrics::{QueueMetrics, StreamMetrics, WorkingSetMetrics},
+    metrics::{QueueMetrics, StreamMetrics},
     pools::{ActiveConfiguration, Pools, PublishedPools, ServedPool},
     prefix::Prefixes,
     published::PublishedView,
     queue::{AdmissionQueue, QueueConfig},
     rate_limit::RateLimiter,
-    working_sets::PoolWorkingSets,
+    working_sets::{PoolWorkingSets, WorkingSetMetrics},
 };
 use convoy_supervision::{ChildSpec, RestartPolicy};
 use prometheus_client::registry::Registry;
@@ -334,7 +334,9 @@ impl PoolFactory {
         metrics.register_collector(Box::new(gauges));
         metrics.register_collector(Box::new(EjectionMetrics { view: view.clone(), load_age_max }));
         metrics.register_collector(Box::new(EndpointTrafficMetrics(view.clone())));
-        metrics.register_collector(Box::new(WorkingSetMetrics::new(&service)));
+        let collector =
+            WorkingSetMetrics::new(&service.working_sets, &service.view, &service.latency);
+        metrics.register_collector(Box::new(collector));
         ServedPool {
             service: self.configure(service, None, &mut configured_metrics),
             picker: PickerService::default(),

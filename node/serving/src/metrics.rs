@@ -15,20 +15,19 @@ mod series;
 mod streams;
 mod totals;
 mod waiting;
-mod working_sets;
 
 pub(crate) use histogram::SharedHistogram;
 pub use labels::{DEFAULT_TENANT, LegacyLabels, RequestLabels, label_value};
 pub(crate) use picks::IndexPlugin;
 pub use picks::PickMetrics;
 pub use queue::{BypassCounters, QueueMetrics, QueueOutcome};
+pub(crate) use recorder::as_f64;
 pub use recorder::{Failure, Finished, Recorder};
 pub use requests::RequestMetrics;
 pub use series::SeriesCounter;
 pub use streams::{GatewayError, Limit, StreamEnd, StreamMetrics};
 pub use totals::PickTotals;
 pub use waiting::{CountedWait, WaitingCounts, WaitingSum};
-pub use working_sets::WorkingSetMetrics;
 
 use std::fmt::Error;
 
@@ -75,13 +74,13 @@ pub(crate) fn to_i64(count: impl TryInto<i64>) -> i64 {
 }
 
 /// A metric's name and help text. The help has no final full stop, because the registry adds one.
-struct MetricName {
-    name: String,
-    help: String,
+pub(crate) struct MetricName {
+    pub(crate) name: String,
+    pub(crate) help: String,
 }
 
 impl MetricName {
-    fn current(name: &str, help: &str) -> Self {
+    pub(crate) fn current(name: &str, help: &str) -> Self {
         let help = help.trim_end_matches('.');
         Self { name: format!("{CURRENT}{name}"), help: format!("[ALPHA] {help}") }
     }
@@ -93,7 +92,7 @@ impl MetricName {
     }
 
     /// Encodes the metric from a collector. Writes nothing if there are no rows.
-    fn encode<L: EncodeLabelSet, M: EncodeMetric>(
+    pub(crate) fn encode<L: EncodeLabelSet, M: EncodeMetric>(
         &self,
         encoder: &mut DescriptorEncoder<'_>,
         kind: MetricType,

@@ -9,6 +9,7 @@
 
 mod gossip;
 mod held;
+mod metrics;
 
 use std::{
     sync::{
@@ -25,7 +26,10 @@ use convoy_picking::{
 };
 
 use self::held::Waiter;
-pub use self::held::{HeldRequest, HoldOutcome, ReleaseContext, RequestToHold};
+pub use self::{
+    held::{HeldRequest, HoldOutcome, ReleaseContext, RequestToHold},
+    metrics::WorkingSetMetrics,
+};
 
 /// How long a request is held before running conversations of lower priority are paused for it. One
 /// that fits already is admitted sooner.

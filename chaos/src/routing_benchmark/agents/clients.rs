@@ -19,8 +19,8 @@ use super::{
     settings::ENGINE_BLOCK_TOKENS,
 };
 use crate::routing_benchmark::{
-    gateway::{Clients, Event, Gateway, RequestId},
-    request::Request,
+    gateway::{Clients, Event, Gateway},
+    request::{Request, RequestId},
     servers::Totals,
 };
 

@@ -35,6 +35,10 @@ const TRAFFIC_DECAY_S: f64 = 300.0;
 /// The time constant of the hits and misses, which spans a turn of most agents.
 const MISSES_DECAY_S: f64 = 30.0;
 
+/// The most hits and misses that are remembered per endpoint. Hits come much faster than misses, so
+/// those of the past would otherwise hide the start of thrashing.
+const RETURNS_MAX: f64 = 16.0;
+
 /// The time constant of the shares of engines that are busy.
 const BUSY_DECAY_S: f64 = 10.0;
 
@@ -156,7 +160,7 @@ impl WorkingSetEstimator {
         self.estimates.history_s += elapsed_s;
         self.observe_traffic(new, elapsed_s);
         self.observe_capacity(new, is_holding, elapsed_s);
-        self.observe_misses(new, elapsed_s);
+        self.observe_misses(new, endpoints.len(), elapsed_s);
         self.observe_engines(&endpoints, latency, now, elapsed_s);
         let is_thrashing = self.decide_limiting(is_holding, elapsed_s);
 
@@ -243,8 +247,11 @@ impl WorkingSetEstimator {
         estimates.is_reused = reuse(estimates) > *threshold;
     }
 
-    fn observe_misses(&mut self, new: ReuseCounts, elapsed_s: f64) {
-        let (estimates, weight) = (&mut self.estimates, decay(elapsed_s, MISSES_DECAY_S));
+    fn observe_misses(&mut self, new: ReuseCounts, endpoints: usize, elapsed_s: f64) {
+        let estimates = &mut self.estimates;
+        let kept =
+            RETURNS_MAX * float(endpoints as u64) / (estimates.hits + estimates.misses).max(1.0);
+        let weight = decay(elapsed_s, MISSES_DECAY_S).min(kept);
         estimates.hits = estimates.hits * weight + float(new.hits);
         estimates.misses = estimates.misses * weight + float(new.misses);
         estimates.reported_hits = estimates.reported_hits * weight + float(new.reported_hits);

@@ -187,6 +187,6 @@ impl Series for Recorder {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "sizes and token counts are far below 2^53")]
-pub(super) fn as_f64(count: u64) -> f64 {
+pub(crate) fn as_f64(count: u64) -> f64 {
     count as f64
 }

@@ -15,6 +15,7 @@ const SLEEPS: &[(&str, &str)] = &[
     ("node/epp/src/replica/tree/tests.rs", "polls until actors have restarted"),
     ("raft/tests/suite/store/crash.rs", "kills a process at a random time"),
     ("tests/harness/src/conversations/tests.rs", "a slow server, under paused time"),
+    ("tests/tests/suite/envoy/autoscaling.rs", "agents pause between their turns"),
     ("tests/tests/suite/envoy/load.rs", "load runs for a fixed time"),
     ("tests/tests/suite/envoy/restarts.rs", "endpoint discovery is delayed on purpose"),
     ("tests/tests/suite/envoy/server_failures.rs", "picks are counted for a fixed time"),

@@ -97,6 +97,16 @@ fn agents_that_miss_limit_admission_only_while_engines_are_busy() {
 }
 
 #[test]
+fn many_earlier_hits_do_not_hide_the_start_of_thrashing() {
+    let mut pool = Pool::new(10);
+    for _ in 0..20 {
+        (0..200).for_each(|turn| pool.endpoint.serve(&[(turn % 5, CONTEXT_BLOCKS)]));
+        pool.turn(0, Cache::Hit);
+    }
+    assert!(pool.run(5, 8, Cache::Miss));
+}
+
+#[test]
 fn the_limit_stays_while_requests_are_held_and_ends_after_that() {
     let mut pool = Pool::new(10);
     assert!(pool.run(20, 200, Cache::Miss));

@@ -13,11 +13,10 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{MetricName, recorder::as_f64, to_i64};
+use super::{HoldOutcome, PoolDemand, PoolWorkingSets};
 use crate::{
-    extproc::PoolService,
+    metrics::{MetricName, as_f64, to_i64},
     published::{PublishedLatency, PublishedView},
-    working_sets::{HoldOutcome, PoolDemand, PoolWorkingSets},
 };
 
 /// Computes the metrics at scrape time. A reload of the configuration replaces none of its inputs.
@@ -29,12 +28,12 @@ pub struct WorkingSetMetrics {
 }
 
 impl WorkingSetMetrics {
-    pub fn new(pool: &PoolService) -> Self {
-        Self {
-            working_sets: pool.working_sets.clone(),
-            view: pool.view.clone(),
-            latency: pool.latency.clone(),
-        }
+    pub fn new(
+        working_sets: &PoolWorkingSets,
+        view: &PublishedView,
+        latency: &PublishedLatency,
+    ) -> Self {
+        Self { working_sets: working_sets.clone(), view: view.clone(), latency: latency.clone() }
     }
 
     fn encode_holds(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -185,7 +184,7 @@ mod tests {
     use prometheus_client::registry::Registry;
 
     use super::*;
-    use crate::fixture;
+    use crate::{extproc::PoolService, fixture};
 
     const CONFIGURATION: &str = "apiVersion: llm-d.ai/v1alpha1\nkind: EndpointPickerConfig\n\
                                  plugins: [type: cost-scorer, type: working-set-admission]";
@@ -203,7 +202,8 @@ mod tests {
 
     fn scrape(pool: &PoolService) -> String {
         let mut registry = Registry::default();
-        registry.register_collector(Box::new(WorkingSetMetrics::new(pool)));
+        let metrics = WorkingSetMetrics::new(&pool.working_sets, &pool.view, &pool.latency);
+        registry.register_collector(Box::new(metrics));
         fixture::scrape(&registry)
     }
 
