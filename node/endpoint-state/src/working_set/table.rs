@@ -145,8 +145,8 @@ impl LeaseTable {
         if is_full && !previous.is_some_and(|previous| is_replaced(&previous.lease)) {
             let importance = |it: &Lease| (it.is_return, it.prompt.tokens());
             let idle = self.leases().filter(|it| (ghost_ms..=now_ms).contains(&it.used_until_ms()));
-            let least = idle.min_by_key(|it| importance(it));
-            evicted = Some(least.filter(|least| importance(least) < importance(lease))?.id);
+            let victim = idle.min_by_key(|it| importance(it));
+            evicted = Some(victim.filter(|victim| importance(victim) < importance(lease))?.id);
         }
         let mut ghosts: Vec<i64> = used().filter(|&until_ms| until_ms < ghost_ms).collect();
         let mut forgotten_ms = now_ms - GHOST_MS;
