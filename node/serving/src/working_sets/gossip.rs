@@ -89,7 +89,7 @@ impl PoolWorkingSets {
             .iter()
             .map(|it| QueueChange::Round { tenant: it.tenant, round: it.round });
         self.change(sent_at, |state| {
-            state.queue.receive(origin, summary, positions.chain(rounds), sent_at)
+            state.queue.receive(origin, summary, positions.chain(rounds), sent_at);
         });
     }
 }

@@ -222,7 +222,9 @@ impl Drop for HeldRequest {
             state.bytes -= waiter.request.bytes;
             self.sets.count(match waiter.state {
                 WaiterState::Rejected(outcome) => outcome,
-                _ => HoldOutcome::Cancelled,
+                WaiterState::Waiting | WaiterState::Deferred(_) | WaiterState::Released => {
+                    HoldOutcome::Cancelled
+                }
             });
         });
     }
