@@ -179,9 +179,9 @@ fn a_shared_system_prompt_counts_once_and_continues_no_conversation() {
         let endpoint = Endpoint::new();
         (1..=3).for_each(|agent| endpoint.serve(&[system, (agent, 16)]));
         assert_eq!(endpoint.blocks(), u64::from(system.1) + 3 * 16);
-        let newcomer = [system, (4, 16)];
-        assert_eq!(endpoint.earlier_turn(&newcomer), None);
-        assert_eq!(endpoint.set().added_tokens(&prompt(&newcomer), now()), 16 * BLOCK_TOKENS);
+        let new_agent = [system, (4, 16)];
+        assert_eq!(endpoint.earlier_turn(&new_agent), None);
+        assert_eq!(endpoint.set().added_tokens(&prompt(&new_agent), now()), 16 * BLOCK_TOKENS);
         let earlier = endpoint.earlier_turn(&[system, (2, 20)]).unwrap();
         assert_eq!(earlier.own_tokens, 16 * BLOCK_TOKENS);
     }
