@@ -44,30 +44,31 @@ impl OverloadDetector {
         let ratio_max = if self.overloaded.is_reported() { RECOVERED_RATIO } else { 1.0 };
         let is_overloaded =
             demand.held.requests > 0 || (model.reuse > 0.0 && demand.ratio() > ratio_max);
-        self.overloaded.update(is_overloaded.then(|| overloaded(demand)));
+        self.overloaded.update(is_overloaded);
         if has_admission {
             self.thrashing = Debounced::default();
         } else {
-            self.thrashing.update(model.is_thrashing.then(thrashing));
+            self.thrashing.update(model.is_thrashing);
         }
-        [&self.thrashing, &self.overloaded].into_iter().filter_map(Debounced::reported).collect()
+        let overloaded = || if is_overloaded { overloaded(demand) } else { recovering(demand) };
+        let thrashing = self.thrashing.is_reported().then(thrashing);
+        thrashing.into_iter().chain(self.overloaded.is_reported().then(overloaded)).collect()
     }
 }
 
-/// A finding with hysteresis in time, so that a condition that comes and goes is reported steadily.
+/// A condition with hysteresis in time, so that one that comes and goes is reported steadily.
 #[derive(Debug, Default)]
 struct Debounced {
-    /// The finding of the last round in which the condition held.
-    latest: Option<Finding>,
+    
     present_rounds: u32,
     absent_rounds: u32,
 }
 
 impl Debounced {
-    fn update(&mut self, found: Option<Finding>) {
-        if found.is_some() {
+    fn update(&mut self, is_present: bool) {
+        if is_present {
             let present_rounds = self.present_rounds.saturating_add(1);
-            *self = Self { latest: found, present_rounds, absent_rounds: 0 };
+            *self = Self {  present_rounds, absent_rounds: 0 };
         } else if self.absent_rounds + 1 < RECOVERY_ROUNDS {
             self.absent_rounds += 1;
         } else {
@@ -79,15 +80,18 @@ impl Debounced {
         self.present_rounds >= ONSET_ROUNDS
     }
 
-    fn reported(&self) -> Option<Finding> {
-        if self.is_reported() { self.latest.clone() } else { None }
-    }
+    
 }
 
 fn thrashing() -> Finding {
     kinds::THRASHING.finding(
         "the KV caches thrash without working-set-admission: conversations are evicted before they return",
     )
+}
+
+fn recovering(demand: &PoolDemand) -> Finding {
+    let percent = demand.ratio() * 100.0;
+    kinds::OVERLOADED.finding(format!("was overloaded seconds ago; demand is now {percent:.0}% of the KV caches"))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "thousands of servers at most")]

@@ -29,7 +29,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Shows the requests that flow control has queued on all replicas, by priority and tenant
+    /// Shows the requests that all replicas hold, and those that flow control has queued
     Queue(AdminArgs),
     /// Diagnoses a pool in a Kubernetes cluster, or validates picker configuration files
     Check(CheckArgs),

@@ -73,6 +73,8 @@ pub struct PickStats {
     pub candidates_total: u32,
     /// The number of endpoints that filters left out.
     pub filtered_out: u32,
+    /// The number of endpoints that admission by working set left out.
+    pub not_admitted: u32,
     /// The number of endpoints excluded because they are ejected by their circuit breaker, in the
     /// engine's sleep mode, or in slow start.
     #[serde(rename = "set_aside")]

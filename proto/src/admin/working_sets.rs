@@ -18,6 +18,8 @@ pub struct WorkingSetStatus {
     /// The share of prompt tokens that are requested again soon; 0 if it is too low to matter.
     pub reuse: f64,
     pub thrashing: bool,
+    /// Whether the configuration has admission by working set.
+    pub has_admission: bool,
     /// Whether requests that do not fit are held.
     pub limiting: bool,
     pub held: HeldStatus,

@@ -111,8 +111,7 @@ kinds! {
     }
     OVERLOADED = "overloaded" {
         symptom: "the pool's conversations need more KV cache than its servers have",
-        effect: "new conversations wait, and get 429 if that takes too long; without \
-                 working-set-admission, all miss the prefix cache",
+        effect: "conversations wait for admission and may get 429, or else they evict each other",
         fix: "add model servers (docs/agents.md); if their caches keep more than they report, let \
               responses show it with vLLM's --enable-prompt-tokens-details",
     }

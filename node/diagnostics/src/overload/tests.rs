@@ -76,6 +76,14 @@ fn the_finding_ends_once_demand_has_stayed_low() {
 }
 
 #[test]
+fn a_pool_that_is_recovering_is_reported_with_its_current_demand() {
+    let mut detector = OverloadDetector::default();
+    let [.., last] = [6.0, 6.0, 6.0, 1.0].map(|it| detector.evaluate(&AGENTS, &demand(it, 0), true));
+    let expected = "was overloaded seconds ago; demand is now 25% of the KV caches";
+    assert_eq!(last, [kinds::OVERLOADED.finding(expected)]);
+}
+
+#[test]
 fn the_plugin_is_recommended_only_where_it_is_missing() {
     assert_eq!(
         ids(&sustained(&THRASHING_AGENTS, &demand(6.0, 0), false)),

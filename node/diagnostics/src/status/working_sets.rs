@@ -17,6 +17,7 @@ impl Reporter {
             prefill_backlog_s: demand.prefill_backlog_s,
             reuse: model.reuse,
             thrashing: model.is_thrashing,
+            has_admission: pool.config.working_set_admission.is_some(),
             limiting: model.limits_admission,
             held: HeldStatus {
                 requests: demand.held.requests,

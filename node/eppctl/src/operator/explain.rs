@@ -69,6 +69,9 @@ fn pick_to_text(pick: &PickReport, scorers: &[ScorerReport], width: Option<usize
         let all: Vec<_> = named.chain((others > 0).then(|| format!("{others} others"))).collect();
         push(format!("skipped (ejected, asleep or in slow start): {}", all.join(", ")));
     }
+    if pick.stats.not_admitted > 0 {
+        push(format!("endpoints that admission left out: {}", pick.stats.not_admitted));
+    }
     if pick.stats.filtered_out > 0 {
         push(format!("endpoints removed by filters: {}", pick.stats.filtered_out));
     }
@@ -115,7 +118,7 @@ fn why_unused(reason: UnparsedPrompt) -> &'static str {
 fn hold(HeldStats { waited_ms, total_ms, behind }: HeldStats) -> String {
     let position = match behind {
         0 => "as the only one".to_owned(),
-        behind => format!("behind {behind}"),
+        behind => format!("behind {behind} others"),
     };
     let (waited, total) = (duration(waited_ms), duration(total_ms));
     let retried =
@@ -266,7 +269,7 @@ mod tests {
             "held": {"waited_ms": 240_000, "total_ms": 481_000, "behind": 7},
         });
         let text = pick_to_text(&serde_json::from_value(pick).unwrap(), &[], None);
-        let expected = "was held for 4m for KV cache capacity, behind 7; 8m with earlier tries\n\
+        let expected = "was held for 4m for KV cache capacity, behind 7 others; 8m with earlier tries\n\
                         was rejected: the caches are full\n";
         assert!(text.ends_with(expected), "{text}");
     }

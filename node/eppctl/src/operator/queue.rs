@@ -13,8 +13,10 @@ pub(super) fn to_text(report: &QueueReport, width: Option<usize>) -> String {
     let mut text = String::new();
     working_sets::write_held(&report.held, &mut text);
     if !report.enabled {
-        let subject = if text.is_empty() { "requests" } else { "other requests" };
-        line(&mut text, &format!("{subject} are not queued: the feature gate flowControl is off"));
+        if text.is_empty() {
+            line(&mut text, "no requests are held for KV cache capacity");
+        }
+        line(&mut text, "other requests are not queued: the feature gate flowControl is off");
         return text;
     }
     let waiting: u64 = report.tenants.iter().map(|tenant| tenant.all.requests).sum();

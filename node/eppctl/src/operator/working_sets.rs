@@ -8,10 +8,14 @@ pub(super) fn write_summary(status: &WorkingSetStatus, text: &mut String) {
     let fill = status.fill.map(|fill| format!("{} of capacity", percent(fill)));
     let fill = fill.as_deref().unwrap_or("capacity unknown");
     let thrashing = if status.thrashing { ", thrashing" } else { "" };
-    let limiting = if status.limiting { ", admission is limited" } else { "" };
+    let admission = match (status.limiting, status.has_admission) {
+        (true, _) => "holding what does not fit",
+        (false, true) => "admission ready",
+        (false, false) => "admission off",
+    };
     let (demand, backlog_s) = (percent(status.demand_ratio), status.prefill_backlog_s);
     let load = format!("demand {demand}; prefill backlog {backlog_s:.1}s");
-    line(text, &format!("working set: {fill}{thrashing}{limiting}; {load}"));
+    line(text, &format!("working set: {fill}{thrashing}; {admission}; {load}"));
     write_held(&status.held, text);
 }
 
@@ -52,14 +56,14 @@ mod tests {
             held: HeldStatus { requests: 9, here: 4, tokens: 1, oldest_ms: Some(42_000) },
             ..WorkingSetStatus::default()
         };
-        let expected = "working set: 93% of capacity, admission is limited; demand 150%; prefill backlog 12.0s\n\
+        let expected = "working set: 93% of capacity; holding what does not fit; demand 150%; prefill backlog 12.0s\n\
                         held for KV cache capacity: 9 requests, 4 of them here, the oldest for 42s\n";
         assert_eq!(text_of(&status), expected);
     }
 
     #[test]
     fn an_unknown_capacity_is_not_shown_as_an_empty_cache() {
-        let expected = "working set: capacity unknown; demand 0%; prefill backlog 0.0s\n";
+        let expected = "working set: capacity unknown; admission off; demand 0%; prefill backlog 0.0s\n";
         assert_eq!(text_of(&WorkingSetStatus::default()), expected);
     }
 }

@@ -284,6 +284,7 @@ impl<'a> PickSteps<'a> {
         // Being held is better than going to an endpoint that is failing.
         let without_ejected = PickContext { ejected: &[], ..*context };
         if self.schedule(&without_ejected, &admitted, random, scratch, pick).is_ok() {
+            pick.stats.not_admitted = to_u32(self.candidates.len() - admitted.len());
             return Ok(());
         }
         // A request that no candidate can serve is not worth holding. If only an ejected endpoint
@@ -306,7 +307,7 @@ impl<'a> PickSteps<'a> {
         scratch: &mut PickScratch,
         pick: &mut PickRecord,
     ) -> Result<(), Rejection> {
-        let all = to_u32(self.candidates.len());
+        let all = to_u32(candidates.len());
         match self.service.config.scheduler.pick(context, candidates, random, scratch) {
             Ok(decision) => {
                 let kept = to_u32(decision.totals().len());

@@ -181,7 +181,7 @@ impl ProfileRun<'_> {
         let kept = i64::from(self.stats.candidates_total);
         match point {
             ExtensionPoint::Filter => {
-                let all = kept + i64::from(self.stats.filtered_out);
+                let all = kept + i64::from(self.stats.filtered_out) + i64::from(self.stats.not_admitted);
                 span.set("llm_d.epp.filter.candidate_endpoints", all);
                 span.set("llm_d.epp.filter.filtered_endpoints", kept);
             }

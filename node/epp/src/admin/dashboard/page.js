@@ -250,7 +250,7 @@ function tile({ name, ready, kv_used, running, waiting }) {
 /** Shows how well the pool's conversations fit its KV caches, and the requests that are held on all replicas. */
 function showWorkingSet(workingSet) {
   const state = ({ thrashing, limiting }) =>
-    [thrashing && "thrashing", limiting && "admission is limited"].filter(Boolean).join(", ");
+    [thrashing && "thrashing", limiting && "holding what does not fit"].filter(Boolean).join(", ");
   $("working-set-state").textContent = state(workingSet);
   const columns = [
     ["of capacity", "", ({ fill }) => workingSetGauge(fill)],
@@ -345,6 +345,7 @@ function reasons(pick, scorers) {
     (pick.held ? `; held for ${duration(pick.held.waited_ms)} behind ${pick.held.behind} others` : "") +
     (others > 0 && pick.candidates.length ? `; ${others} more scored less` : "") +
     (pick.set_aside ? `; ${pick.set_aside} skipped as failing, asleep or in slow start` : "") +
+    (pick.not_admitted ? `; admission left out ${pick.not_admitted}` : "") +
     (pick.filtered_out ? `; filters left out ${pick.filtered_out}` : "") +
     (pick.unread ? `; the prompt was not used (${pick.unread})` : "");
   const legend = scorers.map(({ name, weight }, at) => make("span", make(`i.c${at % 6}`), `${short(name)} ×${weight}`));
