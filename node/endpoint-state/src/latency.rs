@@ -236,8 +236,10 @@ impl LatencyModel {
         let elapsed_s = seconds(self.since_epoch_us(now).saturating_sub(began_us));
         let is_queueing =
             elapsed_s > QUEUEING_FACTOR * self.slowdown_factor() * pool.prefill_s(started);
-        let finished = started.prompts.saturating_sub(pending.prompts).max(1);
-        let remaining_s = elapsed_s * float(pending.prompts) / float(finished);
+        let finished = float(started.prompts.saturating_sub(pending.prompts).max(1));
+        // A few finished prompts say little about many pending ones, which may all be waiting for
+        // one long prefill. The second summand keeps the result below twice the elapsed time.
+        let remaining_s = elapsed_s / (finished / float(pending.prompts) + 0.5);
         is_queueing.then_some(QueueingDelay { remaining_s, elapsed_s })
     }
 

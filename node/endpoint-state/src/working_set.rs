@@ -44,11 +44,11 @@ use arc_swap::ArcSwap;
 
 pub(crate) use self::reuse::ReuseGossip;
 pub use self::{
-    estimator::{WorkingSetEstimator, WorkingSetModel},
+    estimator::{PickerQueues, WorkingSetEstimator, WorkingSetModel},
     fingerprint::Fingerprint,
     gossip::LeaseGossip,
     reuse::ReuseCounts,
-    tracker::{LeaseRequest, LeaseTracker},
+    tracker::{LeaseRequest, LeaseTracker, PickerWait},
 };
 use self::{
     lease::Lease,
@@ -57,9 +57,13 @@ use self::{
 };
 use crate::counters::float;
 
-/// The longest lease time. A conversation that returns within it counts as reuse. Holding the cache
-/// for longer pauses costs more throughput than the misses that it avoids.
+/// The longest lease time, unless conversations queue in flow control. One that returns within it
+/// counts as reuse. Holding the cache for longer pauses costs more throughput than the misses that
+/// it avoids.
 pub const LEASE_MAX: Duration = Duration::from_mins(1);
+
+/// The longest lease time if they do, which is half of the time for which leases are remembered.
+const QUEUED_LEASE_MAX: Duration = Duration::from_mins(5);
 
 /// How many neighbours of a prompt are examined to judge its kind of traffic.
 const SIMILAR_MAX: usize = 32;

@@ -170,8 +170,8 @@ fn picks_of(
     let report = reporter.picks(|picks| picks.for_request(request_id), others, now);
     if report.picks.is_empty() {
         let message = format!(
-            "no record of that request on {replicas}: it was picked elsewhere, its record was \
-             evicted, or it had no body; eppctl explain without an id lists recent picks"
+            "no record of that request on {replicas}: it is still queued or held, it was picked \
+             elsewhere, its record was evicted, or it had no body; eppctl explain without an id lists recent picks"
         );
         return error_response(StatusCode::NOT_FOUND, &message);
     }

@@ -335,7 +335,7 @@ impl PoolFactory {
         metrics.register_collector(Box::new(EjectionMetrics { view: view.clone(), load_age_max }));
         metrics.register_collector(Box::new(EndpointTrafficMetrics(view.clone())));
         let collector =
-            WorkingSetMetrics::new(&service.working_sets, &service.view, &service.latency);
+            WorkingSetMetrics::new(&service.working_sets, view, &service.latency, load_age_max);
         metrics.register_collector(Box::new(collector));
         ServedPool {
             service: self.configure(service, None, &mut configured_metrics),

@@ -21,8 +21,8 @@ pub use convoy_endpoint_state::{
     },
     responses::{ResponseStat, ResponseStats, TTFT_BUCKETS},
     working_set::{
-        EarlierTurn, Fingerprint, LeaseRequest, LeaseTracker, WorkingSet, WorkingSetEstimator,
-        WorkingSetModel,
+        EarlierTurn, Fingerprint, LeaseRequest, LeaseTracker, PickerQueues, PickerWait, WorkingSet,
+        WorkingSetEstimator, WorkingSetModel,
     },
 };
 pub use records::{PoolChange, PoolRecords, ScrapedLoad, restarts_seen};

@@ -103,7 +103,7 @@ impl AdmissionRequest<'_> {
     }
 
     /// Pauses the conversation of a request that is held, so that the others can go on. Returns the
-    /// tokens that admitting it would add to a working set.
+    /// tokens that it counts as needing.
     pub fn pause(&self, context: &PickContext<'_>, candidates: &[Candidate]) -> u32 {
         for (_, set) in working_sets(context, candidates) {
             let earlier = set.earlier_turn(self.prompt, context.now);
@@ -111,7 +111,9 @@ impl AdmissionRequest<'_> {
                 set.pause(self.prompt, context.now);
             }
         }
-        self.added_tokens(context, candidates)
+        let added = self.added_tokens(context, candidates);
+        let capacity = context.working_sets.capacity_tokens;
+        capacity.map_or(added, |capacity| counted_tokens(added, capacity, context))
     }
 
     fn conversation(
@@ -142,17 +144,14 @@ impl AdmissionRequest<'_> {
         is_largest || set.fill_with(added.into()).is_none_or(|fill| fill <= 1.0)
     }
 
-    /// Whether a new conversation fits. A very long prompt counts as two typical ones, so that the
-    /// whole pool does not drain for it. Its endpoint then pauses others instead.
+    /// Whether a new conversation fits.
     fn fits(&self, set: &WorkingSet, context: &PickContext<'_>) -> bool {
         // A server that has not reported its size yet must not get all held requests at once.
         #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 tokens")]
         let (tokens, own) = (set.tokens() as f64, set.capacity_tokens().map(|it| it as f64));
         let Some(capacity) = own.or(context.working_sets.capacity_tokens) else { return true };
-        let typical = context.working_sets.context_tokens;
-        let counted_max = (2.0 * typical).clamp(capacity / 8.0, capacity / 2.0);
-        let added = f64::from(set.added_tokens(self.prompt, context.now)).min(counted_max);
-        tokens + added <= ADMITTED_FILL_MAX * capacity
+        let added = counted_tokens(set.added_tokens(self.prompt, context.now), capacity, context);
+        tokens + f64::from(added) <= ADMITTED_FILL_MAX * capacity
     }
 
     /// Whether the request is small, or begins like conversations that rarely return.
@@ -184,6 +183,14 @@ enum ConversationState {
     Running,
     Paused,
     New,
+}
+
+/// What a prompt that adds `tokens` counts as. A very long one counts as two typical ones, so that
+/// the whole pool does not drain, or scale up, for it. Its endpoint pauses others instead.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
+fn counted_tokens(tokens: u32, capacity: f64, context: &PickContext<'_>) -> u32 {
+    let typical = context.working_sets.context_tokens;
+    tokens.min((2.0 * typical).clamp(capacity / 8.0, capacity / 2.0) as u32)
 }
 
 fn working_sets<'a>(

@@ -21,7 +21,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use convoy_picking::{
-    endpoints::{Member, PoolLatency, View, WorkingSetEstimator, WorkingSetModel},
+    endpoints::{Member, PickerQueues, WorkingSetEstimator, WorkingSetModel},
     working_set_admission::{HeldSummary, HoldQueue, HoldTicket},
 };
 
@@ -72,6 +72,7 @@ struct HoldState {
 pub struct PoolDemand {
     /// The number of servers whose KV caches the traffic would fill, with the held requests.
     pub servers: f64,
+    /// The ready servers that are awake and respond to scrapes.
     pub ready_servers: usize,
     /// The prefill that engines have yet to do, summed over the pool.
     pub prefill_backlog_s: f64,
@@ -118,15 +119,13 @@ impl PoolWorkingSets {
     }
 
     /// Updates the model, and releases or expires held requests. Call it several times a second.
-    /// `has_admission` says whether the pool's current configuration has the plugin.
-    pub fn update(&self, pool: &ReleaseContext<'_>, has_admission: bool) {
+    /// `has_admission` says whether the pool's current configuration has the plugin, and
+    /// `is_queueing` whether its flow control queues requests.
+    pub fn update(&self, pool: &ReleaseContext<'_>, has_admission: bool, is_queueing: bool) {
         let is_holding = lock(&self.0.state).queue.total().requests > 0;
-        let mut model = lock(&self.0.estimator).update(
-            pool.view.observed(),
-            &pool.latency,
-            is_holding,
-            pool.now,
-        );
+        let queues = PickerQueues { is_queueing, is_holding };
+        let mut model =
+            lock(&self.0.estimator).update(pool.view.observed(), &pool.latency, queues, pool.now);
         model.limits_admission &= has_admission;
         if model != self.model() {
             self.0.model.store(Arc::new(model));
@@ -144,16 +143,20 @@ impl PoolWorkingSets {
         i64::from(priority) < self.0.urgent_priority.load(Relaxed)
     }
 
-    /// The demand on the pool whose endpoints are in `view`.
+    /// What the traffic needs of the servers of `pool`.
     #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 tokens")]
-    pub fn demand(&self, view: &View, latency: &PoolLatency, now: Instant) -> PoolDemand {
+    pub fn demand(&self, pool: &ReleaseContext<'_>) -> PoolDemand {
+        let ReleaseContext { view, latency, load_age_max, now } = *pool;
         let (model, held) = (self.model(), lock(&self.0.state).queue.total());
-        let servers = model.capacity_tokens.map_or(0.0, |capacity| held.tokens as f64 / capacity);
+        // While no server tells its size, held requests need at least one.
+        let at_least = f64::from(held.requests > 0);
+        let servers = model.capacity_tokens.map_or(at_least, |size| held.tokens as f64 / size);
         let mut demand = PoolDemand { servers, held, ..PoolDemand::default() };
         for member in view.members.iter().filter(|member| member.ready) {
             demand.servers += cache_demand(member, &model);
-            demand.ready_servers += 1;
-            demand.prefill_backlog_s += member.endpoint.state.latency.backlog_s(latency, now);
+            let is_up = member.load(now, load_age_max).is_some();
+            demand.ready_servers += usize::from(is_up && !member.is_asleep(now, load_age_max));
+            demand.prefill_backlog_s += member.endpoint.state.latency.backlog_s(&latency, now);
         }
         demand
     }

@@ -23,7 +23,7 @@ use std::{
 
 use convoy_proto::replica::WorkingSetEstimates;
 
-use super::{LEASE_MAX, reuse::ReuseCounts, table::LEASES_MAX, whole};
+use super::{LEASE_MAX, QUEUED_LEASE_MAX, reuse::ReuseCounts, table::LEASES_MAX, whole};
 use crate::{
     counters::float,
     latency::{ObservedEndpoint, PoolLatency, PrefillWork},
@@ -101,6 +101,15 @@ pub struct WorkingSetModel {
     pub limits_admission: bool,
 }
 
+/// Where requests of the pool wait, on any replica.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PickerQueues {
+    /// Whether flow control queues requests, which would otherwise queue in the engines.
+    pub is_queueing: bool,
+    /// Whether admission by working set holds requests.
+    pub is_holding: bool,
+}
+
 /// The estimator of one pool. Its owner [updates](Self::update) it several times a second.
 #[derive(Debug)]
 pub struct WorkingSetEstimator {
@@ -146,12 +155,12 @@ impl Default for WorkingSetEstimator {
 
 impl WorkingSetEstimator {
     /// Takes the new counts of `endpoints`, refreshes their working sets, and returns the pool's
-    /// model. `is_holding` says whether any replica holds requests.
+    /// model.
     pub fn update<'a>(
         &mut self,
         endpoints: impl IntoIterator<Item = ObservedEndpoint<'a>>,
         latency: &PoolLatency,
-        is_holding: bool,
+        PickerQueues { is_queueing, is_holding }: PickerQueues,
         now: Instant,
     ) -> WorkingSetModel {
         let endpoints: Vec<_> = endpoints.into_iter().collect();
@@ -161,7 +170,7 @@ impl WorkingSetEstimator {
         self.observe_traffic(new, elapsed_s);
         self.observe_capacity(new, is_holding, elapsed_s);
         self.observe_misses(new, endpoints.len(), elapsed_s);
-        self.observe_engines(&endpoints, latency, now, elapsed_s);
+        self.observe_engines(&endpoints, latency, is_queueing, now, elapsed_s);
         let is_thrashing = self.decide_limiting(is_holding, elapsed_s);
 
         let estimates = &self.estimates;
@@ -262,12 +271,13 @@ impl WorkingSetEstimator {
         &mut self,
         endpoints: &[ObservedEndpoint<'_>],
         latency: &PoolLatency,
+        is_queueing: bool,
         now: Instant,
         elapsed_s: f64,
     ) {
         // Without reported hits, misses may only be predictions from a cache size that is too small.
-        // An engine then counts as busy only if it has a queue.
-        let counts_backlog = self.estimates.reported_hits >= 1.0;
+        // An engine then counts as busy only if requests queue for it, there or in flow control.
+        let counts_backlog = self.estimates.reported_hits >= 1.0 || is_queueing;
         let (mut ready, mut busy, mut kv_saturated) = (0.0_f64, 0.0, 0.0);
         for endpoint in endpoints.iter().filter(|it| it.ready) {
             let load = endpoint.sample.map(|sample| &sample.load);
@@ -336,8 +346,11 @@ impl WorkingSetEstimator {
         else {
             return LEASE_MAX;
         };
-        let mut lease_s =
-            2.0 * estimates.pause_s_squared / estimates.pause_s.max(f64::MIN_POSITIVE);
+        let pause_s = estimates.pause_s_squared / estimates.pause_s.max(f64::MIN_POSITIVE);
+        // Pauses include the wait in flow control, and only that makes them so long.
+        let lease_max_s =
+            (1.25 * pause_s).clamp(LEASE_MAX.as_secs_f64(), QUEUED_LEASE_MAX.as_secs_f64());
+        let mut lease_s = (2.0 * pause_s).min(lease_max_s);
         if model.reuse > 0.0 {
             // A conversation that has ended occupies the cache until its lease expires, so a long
             // lease limits throughput. This cap keeps that limit at twice a thrashing engine's:
@@ -348,7 +361,7 @@ impl WorkingSetEstimator {
                 latency.prefill_s(PrefillWork::new(tokens, tokens)) / f64::from(tokens);
             lease_s = lease_s.min(capacity * per_token_s / (1.0 - model.reuse) / 2.0);
         }
-        Duration::try_from_secs_f64(lease_s).unwrap_or(LEASE_MAX).clamp(LEASE_MIN, LEASE_MAX)
+        Duration::try_from_secs_f64(lease_s).unwrap_or(LEASE_MAX).max(LEASE_MIN)
     }
 }
 

@@ -93,6 +93,10 @@ impl Endpoint {
 
     /// Starts a request, which runs until the tracker is dropped.
     fn start(&self, runs: &[(u64, u32)]) -> Option<LeaseTracker> {
+        self.start_after(PickerWait::default(), runs)
+    }
+
+    fn start_after(&self, waited: PickerWait, runs: &[(u64, u32)]) -> Option<LeaseTracker> {
         let earlier = self.earlier_turn(runs);
         let request = LeaseRequest {
             id: LEASE_IDS.replace(LEASE_IDS.get() + 1),
@@ -100,7 +104,7 @@ impl Endpoint {
             earlier,
             is_same_endpoint: true,
             predicted_tokens: earlier.map_or(0, |earlier| earlier.repeated_tokens),
-            waited: Duration::ZERO,
+            waited,
         };
         LeaseTracker::start(&self.0, request, now(), now)
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    EarlierTurn, Fingerprint, LEASE_MAX, LeaseState, WorkingSet,
+    EarlierTurn, Fingerprint, LEASE_MAX, LeaseState, QUEUED_LEASE_MAX, WorkingSet,
     lease::{GHOST_MS, Lease, RENEWAL_MS},
     millis,
     reuse::ReuseCounts,
@@ -29,8 +29,16 @@ pub struct LeaseRequest {
     pub is_same_endpoint: bool,
     /// The tokens that the prefix index predicts to be cached where that turn went.
     pub predicted_tokens: u32,
-    /// How long the request has waited in the picker, which was no pause of its client.
-    pub waited: Duration,
+    pub waited: PickerWait,
+}
+
+/// How long a request has waited in the picker, which was no pause of its client.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PickerWait {
+    /// In flow control. Running conversations wait there, too, so leases must last that long.
+    pub queued: Duration,
+    /// For admission by working set.
+    pub held: Duration,
 }
 
 /// Keeps a lease running until the tracker is dropped.
@@ -132,8 +140,8 @@ impl Drop for LeaseTracker {
 }
 
 /// The counts for a turn after `earlier`; `None` if it came too late to count as reuse.
-fn count_return(earlier: EarlierTurn, waited: Duration) -> Option<ReuseCounts> {
-    let pause = earlier.idle_for.saturating_sub(waited);
+fn count_return(earlier: EarlierTurn, waited: PickerWait) -> Option<ReuseCounts> {
+    let pause = earlier.idle_for.saturating_sub(waited.held);
     let repeated =
         ReuseCounts { repeated_tokens: earlier.repeated_tokens.into(), ..ReuseCounts::default() };
     if earlier.state == LeaseState::Paused {
@@ -141,8 +149,8 @@ fn count_return(earlier: EarlierTurn, waited: Duration) -> Option<ReuseCounts> {
         // time includes its wait and its retries, and is no sample of the client's pauses.
         return Some(repeated);
     }
-    let pause_ms = millis(pause).unsigned_abs();
-    (pause <= LEASE_MAX).then(|| ReuseCounts {
+    let pause_ms = millis(pause.min(QUEUED_LEASE_MAX)).unsigned_abs();
+    (pause.saturating_sub(waited.queued) <= LEASE_MAX).then(|| ReuseCounts {
         returns: 1,
         pause_ms,
         pause_ms_squared: pause_ms * pause_ms,

@@ -81,6 +81,11 @@ impl CandidateRequests {
         total
     }
 
+    /// The requests of the average candidate.
+    pub(super) fn mean(self) -> f64 {
+        f64::from(self.requests) / f64::from(self.candidates.max(1))
+    }
+
     /// `N` in the formula, for a candidate with `requests`.
     fn excess(self, requests: Option<u32>) -> f64 {
         let Some(requests) = requests else { return 0.0 };

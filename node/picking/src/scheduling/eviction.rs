@@ -3,12 +3,14 @@
 //!
 //! ```text
 //! E = B · ( r · X · (f⁴ + 6·F⁴)  +  2 · r' · X₀  if a new conversation does not fit )
+//!   + r · X · N                               if a conversation returns
 //!
 //! X  the request's prefill time               X₀  the same with nothing cached
 //! f  the endpoint's working set with the request, over its capacity, at most 1
 //! F  the same for the whole pool              B   current TPOT over the best TPOT seen
 //! r  the share of prompt tokens that is requested again soon; 0 for traffic such as chats
 //! r' the same, but up to 1 while the pool has room elsewhere
+//! N  the requests of the average candidate
 //! ```
 //!
 //! LRU evicts what is outside the working set first, so the harm rises steeply as that runs out. An
@@ -19,6 +21,9 @@
 //!
 //! A new conversation has nothing to lose but a shared system prompt. The second term outweighs
 //! that, so one endpoint does not collect all the agents that share it.
+//!
+//! The third term keeps a returning conversation from fleeing a queue. Its prefill elsewhere would
+//! stall `N` responses, whose contexts then stay in the KV cache for longer, and cause more queues.
 
 use crate::endpoints::{PoolLatency, PrefillWork, WorkingSet, WorkingSetModel};
 
@@ -40,6 +45,8 @@ pub(super) struct Eviction {
     pub(super) work: PrefillWork,
     /// The tokens of the prompt, if it starts a conversation.
     pub(super) new_conversation: Option<u32>,
+    /// `N` in the formula.
+    pub(super) running_requests: f64,
 }
 
 impl Eviction {
@@ -52,7 +59,8 @@ impl Eviction {
     ) -> f64 {
         let fill = set.fill_with(self.work.tokens).unwrap_or(0.0);
         let pressure = fill.min(1.0).powi(4) + CASCADE * pool.fill.min(1.0).powi(4);
-        let mut cost_s = pool.reuse * pressure * latency.prefill_s(self.work);
+        let reused_s = pool.reuse * latency.prefill_s(self.work);
+        let mut cost_s = pressure * reused_s;
         if let Some(tokens) = self.new_conversation
             && fill > FITTING_FILL_MAX
         {
@@ -60,6 +68,7 @@ impl Eviction {
             let reuse = room.clamp(pool.reuse, 1.0);
             cost_s += 2.0 * reuse * latency.prefill_s(PrefillWork::new(tokens, tokens));
         }
-        latency.decode_slowdown * cost_s
+        let stalled = if self.new_conversation.is_none() { self.running_requests } else { 0.0 };
+        latency.decode_slowdown * cost_s + stalled * reused_s
     }
 }

@@ -209,6 +209,7 @@ impl<'a> PickContext<'a> {
         let eviction = Eviction {
             work,
             new_conversation: self.is_new_conversation.then_some(self.prompt_tokens),
+            running_requests: among.mean(),
         };
         Some(RequestCost {
             eviction_s: eviction.cost_s(

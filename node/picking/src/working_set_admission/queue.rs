@@ -91,6 +91,7 @@ pub struct QueuePosition {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeldSummary {
     pub requests: u64,
+    /// The tokens that they need. A prompt that one replica holds several times counts once.
     pub tokens: u64,
     /// When the request that has waited longest was first held.
     pub oldest_at: Option<Instant>,
@@ -210,9 +211,11 @@ impl<T> HoldQueue<T> {
 
     /// The requests that are held on this replica.
     pub fn local(&self) -> HeldSummary {
+        let prompts = self.held.values().map(|entry| (entry.prompt.hash, entry.prompt.tokens));
+        let tokens: BTreeMap<_, _> = prompts.collect();
         HeldSummary {
             requests: self.held.len() as u64,
-            tokens: self.held.values().map(|entry| u64::from(entry.prompt.tokens)).sum(),
+            tokens: tokens.into_values().map(u64::from).sum(),
             oldest_at: self.held.values().map(|entry| entry.position.since).min(),
             first: self.ranks().map(|(rank, _)| rank).min(),
         }

@@ -47,7 +47,7 @@ fn pool(endpoints: &[&[u32]]) -> PickFixture {
                 earlier: None,
                 is_same_endpoint: false,
                 predicted_tokens: 0,
-                waited: Duration::ZERO,
+                waited: crate::endpoints::PickerWait::default(),
             };
             drop(LeaseTracker::start(&member.endpoint.state, request, pool.now, || NOW.get()));
         }

@@ -1,13 +1,10 @@
 //! Recognises the conversation that a prompt continues, for the working sets of the pool. A *lease*
 //! is a prompt's part of an endpoint's working set (see `convoy_endpoint_state::working_set`).
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use convoy_picking::{
-    endpoints::{EarlierTurn, Fingerprint, LeaseRequest, View, WorkingSetModel},
+    endpoints::{EarlierTurn, Fingerprint, LeaseRequest, PickerWait, View, WorkingSetModel},
     scheduling::{Candidate, PickContext, PromptMatch},
 };
 
@@ -61,7 +58,7 @@ impl Conversation {
         &self,
         context: &PickContext<'_>,
         picked: Candidate,
-        waited: Duration,
+        waited: PickerWait,
     ) -> LeaseRequest {
         let home = self.earlier.map(|(candidate, _)| candidate);
         let uncached = home.map_or(context.prompt_tokens, |home| context.uncached_tokens(home));

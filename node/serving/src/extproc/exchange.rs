@@ -611,7 +611,8 @@ impl Exchange {
         context: &mut ThreadContext,
     ) -> Flow {
         self.finish(context);
-        replies::write_rejection(&rejection, format, &mut context.outbox);
+        let waited = self.record.waited().filter(|waited| !waited.is_zero());
+        replies::write_rejection(&rejection, waited, format, &mut context.outbox);
         if rejection.precedes_pick() {
             let pick = self.record.pick.take();
             let mut pick = pick.unwrap_or_else(|| self.record.new_pick(clock::now()));

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use convoy_picking::{
-    endpoints::{PoolEndpoint, PrefillEstimate, PrefillWork, TOKENS_MIN, View},
+    endpoints::{PickerWait, PoolEndpoint, PrefillEstimate, PrefillWork, TOKENS_MIN, View},
     scheduling::{Candidate, Decision, NoEndpoint, PickContext, PickScratch, SessionMatches},
     working_set_admission::AdmissionRequest,
 };
@@ -50,7 +50,7 @@ pub(super) struct NotAdmitted {
 /// A request's wait before its pick.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waited {
-    pub(super) time: Duration,
+    pub(super) time: PickerWait,
     /// Whether it was held, and is now the first of the held requests.
     pub(super) is_first: bool,
 }

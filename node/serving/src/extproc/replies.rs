@@ -2,6 +2,8 @@
 //! `protocol`, decides which replies are due. A header is echoed by setting it again to the value
 //! that was received.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use convoy_formats::ErrorFormat;
 use convoy_picking::settings::{UsageField, UsageReport};
@@ -116,12 +118,20 @@ fn usage_numbers<'r>(
 }
 
 /// Writes the immediate response for a rejection, in the error format of the client's API.
-pub(super) fn write_rejection(rejection: &Rejection, format: ErrorFormat, outbox: &mut Outbox) {
+/// `waited` is the time for which the request was queued or held.
+pub(super) fn write_rejection(
+    rejection: &Rejection,
+    waited: Option<Duration>,
+    format: ErrorFormat,
+    outbox: &mut Outbox,
+) {
     let content_type = format.content_type().map(|value| ("content-type", value));
     let headers = rejection.headers();
     let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let reason = rejection.dropped_reason().map(|value| (names::DROPPED_REASON, value));
-    let headers = content_type.into_iter().chain(headers).chain(reason);
+    let waited = waited.map(|waited| waited.as_millis().to_string());
+    let waited = waited.as_deref().map(|value| (names::QUEUED_MS, value));
+    let headers = content_type.into_iter().chain(headers).chain(reason).chain(waited);
     let headers = headers.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
     let body = format.body(rejection.status(), &rejection.to_string());
     outbox.push(BodyChunks::new(), |out| {

@@ -136,12 +136,15 @@ impl PoolService {
     /// Updates the model of the working sets, and releases the held requests that fit.
     pub fn update_working_sets(&self, now: Instant) {
         let has_admission = self.config.working_set_admission.is_some();
-        self.working_sets.update(&self.release_context(&self.view.load(), now), has_admission);
+        let is_queueing =
+            self.queue.as_ref().is_some_and(|queue| !queue.priorities(now).is_empty());
+        let view = self.view.load();
+        self.working_sets.update(&self.release_context(&view, now), has_admission, is_queueing);
     }
 
     /// What the traffic needs of the pool's servers.
     pub fn demand(&self, now: Instant) -> PoolDemand {
-        self.working_sets.demand(&self.view.load(), &self.latency.load(), now)
+        self.working_sets.demand(&self.release_context(&self.view.load(), now))
     }
 
     pub(super) fn release_context<'a>(

@@ -3,7 +3,7 @@
 //! The `convoy_pool_` metrics derive from gossiped state, so every replica reports the same values,
 //! and a query takes their maximum rather than their sum.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use convoy_picking::endpoints::{View, WorkingSet, WorkingSetModel};
 use convoy_runtime::clock;
@@ -13,7 +13,7 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{HoldOutcome, PoolDemand, PoolWorkingSets};
+use super::{HoldOutcome, PoolDemand, PoolWorkingSets, ReleaseContext};
 use crate::{
     metrics::{MetricName, as_f64, to_i64},
     published::{PublishedLatency, PublishedView},
@@ -25,6 +25,7 @@ pub struct WorkingSetMetrics {
     working_sets: PoolWorkingSets,
     view: PublishedView,
     latency: PublishedLatency,
+    load_age_max: Duration,
 }
 
 impl WorkingSetMetrics {
@@ -32,8 +33,14 @@ impl WorkingSetMetrics {
         working_sets: &PoolWorkingSets,
         view: &PublishedView,
         latency: &PublishedLatency,
+        load_age_max: Duration,
     ) -> Self {
-        Self { working_sets: working_sets.clone(), view: view.clone(), latency: latency.clone() }
+        Self {
+            working_sets: working_sets.clone(),
+            view: view.clone(),
+            latency: latency.clone(),
+            load_age_max,
+        }
     }
 
     fn encode_holds(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -59,7 +66,9 @@ impl WorkingSetMetrics {
 impl Collector for WorkingSetMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let view = self.view.load_full();
-        let demand = self.working_sets.demand(&view, &self.latency.load(), clock::now());
+        let (latency, load_age_max) = (self.latency.load(), self.load_age_max);
+        let pool = ReleaseContext { view: &view, latency, load_age_max, now: clock::now() };
+        let demand = self.working_sets.demand(&pool);
         encode_demand(&mut encoder, &demand)?;
         encode_model(&mut encoder, &self.working_sets.model())?;
         self.encode_holds(&mut encoder)?;

@@ -4,7 +4,7 @@ use convoy_fake_envoy::{messages, replies};
 use convoy_http2::StreamId;
 use convoy_picking::{
     config::ConfigSource,
-    endpoints::{Fingerprint, LeaseRequest, LeaseTracker},
+    endpoints::{Fingerprint, LeaseRequest, LeaseTracker, PickerWait},
     working_set_admission::HeldPrompt,
 };
 use convoy_proto::{
@@ -95,7 +95,7 @@ impl Pool {
             earlier: None,
             is_same_endpoint: false,
             predicted_tokens: 0,
-            waited: Duration::ZERO,
+            waited: PickerWait::default(),
         };
         let state = Arc::clone(&pool.context.service.view.load().members[0].endpoint.state);
         let lease = LeaseTracker::start(&state, request, pool.now, clock::now).unwrap();
@@ -201,11 +201,32 @@ fn a_request_gets_429_after_the_longest_wait_and_its_retry_keeps_its_position() 
     assert_eq!(pool.outcomes(&mut rejected), ["429"]);
     let reply = String::from_utf8_lossy(&rejected.replies[0].encode_to_vec()).into_owned();
     assert!(reply.contains("retry-after") && reply.contains("rejected-working-set"), "{reply}");
+    assert!(reply.contains("x-llm-d-flow-queue-duration-ms") && reply.contains("30000"), "{reply}");
     let mut retry = pool.start("a");
     lease.discard();
     pool.advance(1);
     assert_eq!(pool.outcomes(&mut later), NO_REPLY);
     assert_eq!(pool.outcomes(&mut retry), [PICKED]);
+}
+
+#[test]
+fn demand_counts_a_repeated_prompt_once_and_an_oversized_one_as_part_of_a_server() {
+    let (mut pool, _lease) = Pool::full(ADMISSION);
+    let demand = |pool: &Pool| pool.context.service.demand(pool.now).servers;
+    let _first = pool.start("a");
+    let with_one = demand(&pool);
+    let _repeated = pool.start("a");
+    assert!((demand(&pool) - with_one).abs() < 1e-9);
+    let _oversized = pool.request(&"b".repeat(1 << 20));
+    assert_eq!(pool.sets().held_here().requests, 3);
+    assert!(demand(&pool) <= with_one + 0.5, "{}", demand(&pool));
+}
+
+#[test]
+fn a_server_that_responds_to_no_scrape_is_no_capacity() {
+    let (pool, _lease) = Pool::full(ADMISSION);
+    let ready = |after| pool.context.service.demand(pool.now + after).ready_servers;
+    assert_eq!([Duration::ZERO, Duration::from_hours(2)].map(ready), [1, 0]);
 }
 
 #[test]

@@ -19,6 +19,8 @@ struct Pool {
     reported_contexts: u32,
     has_queue: bool,
     is_holding: bool,
+    /// How long each request waits in flow control.
+    queued: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -36,6 +38,7 @@ impl Pool {
             reported_contexts,
             has_queue: true,
             is_holding: false,
+            queued: Duration::ZERO,
         };
         pool.update();
         pool
@@ -50,12 +53,16 @@ impl Pool {
         };
         let (state, sample) = (&self.endpoint.0, Sample::new(load, now()));
         let observed = ObservedEndpoint { slot: 0, ready: true, state, sample: Some(&sample) };
-        self.model = self.estimator.update([observed], &PoolLatency::PRIOR, self.is_holding, now());
+        let queues =
+            PickerQueues { is_queueing: !self.queued.is_zero(), is_holding: self.is_holding };
+        self.model = self.estimator.update([observed], &PoolLatency::PRIOR, queues, now());
     }
 
     /// Serves one turn of `conversation`, and lets a second pass.
     fn turn(&mut self, conversation: u64, cache: Cache) {
-        let mut tracker = self.endpoint.start(&[(conversation, CONTEXT_BLOCKS)]).unwrap();
+        let waited = PickerWait { queued: self.queued, held: Duration::ZERO };
+        let mut tracker =
+            self.endpoint.start_after(waited, &[(conversation, CONTEXT_BLOCKS)]).unwrap();
         tracker.on_usage(1000, if cache == Cache::Hit { 1000 } else { 0 });
         drop(tracker);
         advance(SECOND);
@@ -94,6 +101,15 @@ fn agents_that_miss_limit_admission_only_while_engines_are_busy() {
     pool.has_queue = true;
     pool.run(20, 60, Cache::Miss);
     assert!(pool.model.is_thrashing && pool.model.limits_admission, "{:?}", pool.model);
+}
+
+#[test]
+fn agents_that_queue_in_flow_control_keep_their_leases_and_are_seen_to_thrash() {
+    let mut pool = Pool { has_queue: false, queued: 99 * SECOND, ..Pool::new(10) };
+    pool.endpoint.0.latency.unobserved_prefill_started(1e3, now());
+    pool.run(100, 500, Cache::Miss);
+    assert!(pool.model.lease > 100 * SECOND && pool.model.fill > 1.0, "{:?}", pool.model);
+    assert!(pool.model.is_thrashing, "{:?}", pool.model);
 }
 
 #[test]

@@ -3,7 +3,9 @@
 
 use std::time::Instant;
 
-use convoy_picking::{flow_control::Fairness, working_set_admission::HeldPrompt};
+use convoy_picking::{
+    endpoints::PickerWait, flow_control::Fairness, working_set_admission::HeldPrompt,
+};
 use convoy_proto::admin::HeldStats;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -85,13 +87,10 @@ impl Exchange {
     /// What the pick needs to know about the request's wait.
     pub(super) fn waited(&mut self, now: Instant) -> Waited {
         let queued = self.record.queued.unwrap_or_default();
-        match self.held() {
-            Some(held) => Waited {
-                time: queued + now.saturating_duration_since(held.first_since),
-                is_first: held.is_first,
-            },
-            None => Waited { time: queued, is_first: false },
-        }
+        let (held, is_first) = self.held().map_or_else(Default::default, |held| {
+            (now.saturating_duration_since(held.first_since), held.is_first)
+        });
+        Waited { time: PickerWait { queued, held }, is_first }
     }
 
     /// Keeps a request that its pick did not admit, and returns what the transport must do.
