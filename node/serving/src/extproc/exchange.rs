@@ -611,7 +611,7 @@ impl Exchange {
         context: &mut ThreadContext,
     ) -> Flow {
         self.finish(context);
-        let waited = self.record.waited().filter(|waited| !waited.is_zero());
+        let waited = self.record.held.and(self.record.waited());
         replies::write_rejection(&rejection, waited, format, &mut context.outbox);
         if rejection.precedes_pick() {
             let pick = self.record.pick.take();

@@ -118,7 +118,7 @@ fn usage_numbers<'r>(
 }
 
 /// Writes the immediate response for a rejection, in the error format of the client's API.
-/// `waited` is the time for which the request was queued or held.
+/// `waited` is the wait of a request that was held.
 pub(super) fn write_rejection(
     rejection: &Rejection,
     waited: Option<Duration>,

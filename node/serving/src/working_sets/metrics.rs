@@ -211,7 +211,12 @@ mod tests {
 
     fn scrape(pool: &PoolService) -> String {
         let mut registry = Registry::default();
-        let metrics = WorkingSetMetrics::new(&pool.working_sets, &pool.view, &pool.latency);
+        let metrics = WorkingSetMetrics::new(
+            &pool.working_sets,
+            &pool.view,
+            &pool.latency,
+            Duration::from_hours(1),
+        );
         registry.register_collector(Box::new(metrics));
         fixture::scrape(&registry)
     }
