@@ -217,7 +217,7 @@ fn demand_counts_a_repeated_prompt_once_and_an_oversized_one_as_part_of_a_server
     let with_one = demand(&pool);
     let _repeated = pool.start("a");
     assert!((demand(&pool) - with_one).abs() < 1e-9);
-    let _oversized = pool.request(&"b".repeat(1 << 20));
+    let _oversized = pool.request(&"b".repeat(100_000));
     assert_eq!(pool.sets().held_here().requests, 3);
     assert!(demand(&pool) <= with_one + 0.5, "{}", demand(&pool));
 }
