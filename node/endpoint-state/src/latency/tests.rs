@@ -133,7 +133,7 @@ fn a_prefill_of_unknown_size_is_timed_by_no_replica() {
         let mut tracker =
             RequestTracker::start(&state, &state, estimate, is_streamed, 1, after(0.0), clock);
         peer.add_peer_report(&LatencyReport::default(), &state.latency.local_report(), after(0.0));
-        tracker.on_chunk(after(8.0));
+        tracker.on_tokens(1, after(8.0));
         tracker.on_end(Some(1), after(8.0));
         peer.end_period_if_idle(after(8.0));
         let is_timed = |model: &LatencyModel| model.take_observations().timed.time_us > 0;

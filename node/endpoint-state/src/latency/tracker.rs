@@ -115,15 +115,18 @@ impl RequestTracker {
         self.phase = Phase::Decode(self.sent_at);
     }
 
-    /// Records a chunk of a streamed response.
-    pub fn on_chunk(&mut self, now: Instant) {
+    /// Records a chunk of a streamed response that carries `tokens` output tokens.
+    pub fn on_tokens(&mut self, tokens: u64, now: Instant) {
+        if tokens == 0 {
+            return;
+        }
         match self.phase {
             Phase::Prefill => {
                 self.prefill.latency.prefill_finished(self.estimate.work, now);
                 self.phase = Phase::Decode(now);
             }
             Phase::Decode(since) => {
-                self.chunks += 1;
+                self.chunks += tokens;
                 let is_due = now.saturating_duration_since(since) >= RECORD_INTERVAL;
                 if is_due && self.chunks - self.recorded_chunks >= RECORDED_CHUNKS_MIN {
                     self.record_decode(since, now);

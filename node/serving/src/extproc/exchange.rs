@@ -525,14 +525,11 @@ impl Exchange {
         if self.is_responding()
             && let Some(observer) = &mut self.observer
         {
-            if let Some(outcome) = &mut observer.outcome {
-                outcome.on_chunk(&chunk, &context.service, now);
-            }
             // If each chunk needs its own reply, no bytes can be held back for the next one.
             let is_full_duplex = self.protocol.modes().response == BodyMode::FullDuplexStreamed;
             let original = (!is_full_duplex).then(|| chunk.clone());
             let is_last = end_of_stream || !is_full_duplex;
-            chunk = observer.on_chunk(chunk, is_last, &mut self.record, now);
+            chunk = observer.on_chunk(chunk, is_last, &mut self.record, &context.service, now);
             observer.renamed =
                 original.is_some_and(|original| original != chunk).then(|| chunk.clone());
             if end_of_stream {

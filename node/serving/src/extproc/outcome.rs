@@ -122,7 +122,14 @@ impl OutcomeTracker {
         }
     }
 
-    pub(super) fn on_chunk(&mut self, chunk: &[u8], service: &PoolService, now: Instant) {
+    /// `has_tokens` says whether the chunk carries output, unlike a comment or an opening event.
+    pub(super) fn on_chunk(
+        &mut self,
+        chunk: &[u8],
+        has_tokens: bool,
+        service: &PoolService,
+        now: Instant,
+    ) {
         if self.phase == Phase::Ended || chunk.is_empty() {
             return;
         }
@@ -133,6 +140,9 @@ impl OutcomeTracker {
         }
         if let (Some(chain), Some(prefixes)) = (&mut self.response_chain, &service.prefixes) {
             chain.feed(chunk, prefixes);
+        }
+        if !has_tokens {
+            return;
         }
         match self.phase {
             Phase::Pending => {

@@ -261,9 +261,17 @@ impl ResponseObserver {
         chunk: Bytes,
         is_last: bool,
         record: &mut RequestRecord,
+        service: &PoolService,
         now: Instant,
     ) -> Bytes {
         if !chunk.is_empty() {
+            let tokens = 1;
+            if let Some(outcome) = &mut self.outcome {
+                outcome.on_chunk(&chunk, tokens > 0, service, now);
+            }
+            if let Some(tracker) = &mut self.latency_tracker {
+                tracker.on_tokens(tokens, now);
+            }
             self.record_chunk(&chunk, record, now);
         }
         match &mut self.rename {
@@ -297,9 +305,7 @@ impl ResponseObserver {
                 }
             }
         }
-        if let Some(tracker) = &mut self.latency_tracker {
-            tracker.on_chunk(now);
-        }
+
         if response.streaming
             && let Some(last) = self.last_chunk_at.replace(now)
         {
