@@ -6,7 +6,7 @@
 //! as their bodies show. So JSON escapes are decoded, and whitespace between JSON tokens is
 //! dropped. For the APIs that llm-d-router parses, the bytes are the same as there, except that:
 //!
-//! - tools and other JSON values lose their whitespace but keep their key order;
+//! - tools and other JSON values lose their whitespace and `\u` escapes, but keep their key order;
 //! - an image, video, audio clip or embedded file becomes a digest of its URL or data, repeated to
 //!   four bytes per token that an engine would need for it. The size of inline images and audio is
 //!   read from their file headers;
@@ -187,6 +187,8 @@ pub struct Prompts {
     pub(super) pieces: Vec<TextPiece>,
     /// Whether each piece is a prompt of its own, as in a batch. Otherwise they form one prompt.
     pub(super) is_batch: bool,
+    /// The bytes by which `\u` escapes make the pieces longer than their text.
+    pub(super) escape_bytes: u64,
 }
 
 impl Prompts {
@@ -222,6 +224,33 @@ impl Prompts {
         }
     }
 
+    /// Measures the pieces with their `\u` escapes decoded. Python's `json` module writes all
+    /// non-ASCII text that way, which makes it up to three times as long.
+    pub(super) fn measure_escapes(&mut self, chunks: &[Bytes]) {
+        let mut body = ChunkReader::new(chunks);
+        for piece in &self.pieces {
+            let mut text = if piece.form == PieceForm::Escaped {
+                Compactor::in_string()
+            } else if piece.form == PieceForm::Json {
+                Compactor::default()
+            } else {
+                continue;
+            };
+            let mut bytes = 0;
+            let mut count = |part: &[u8]| {
+                bytes += part.len() as u64;
+                ControlFlow::Continue(())
+            };
+            let _ = body.read(piece.span, |raw| text.feed(raw, &mut count));
+            self.escape_bytes += piece.span.len().saturating_sub(bytes);
+        }
+    }
+
+    /// The bytes of the body that only encode the prompts' text, and are no part of it.
+    pub fn escape_bytes(&self) -> u64 {
+        self.escape_bytes
+    }
+
     pub fn has_media(&self) -> bool {
         self.pieces.iter().any(|piece| matches!(piece.form, PieceForm::Medium(_)))
     }
@@ -229,7 +258,8 @@ impl Prompts {
     /// The length of all prompts in tokens, estimated from their text.
     pub fn tokens(&self) -> u32 {
         let bytes: u64 = self.pieces.iter().map(TextPiece::bytes).sum();
-        u32::try_from(bytes.div_ceil(TOKEN_BYTES)).unwrap_or(u32::MAX)
+        u32::try_from(bytes.saturating_sub(self.escape_bytes).div_ceil(TOKEN_BYTES))
+            .unwrap_or(u32::MAX)
     }
 
     /// Streams the canonical text to `sink`, in order and in pieces of any size. `chunks` must be

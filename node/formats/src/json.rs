@@ -127,6 +127,7 @@ pub(super) struct Lexer {
     /// Whether the current string is a key.
     key: bool,
     escaped: bool,
+    has_unicode_escapes: bool,
     open: Containers,
     magnitude: Magnitude,
     partial: ShortBytes,
@@ -168,6 +169,11 @@ impl Lexer {
         let in_string = matches!(self.state, LexerState::String(_)) && !self.key;
         let span = BodySpan { start: self.start, end: self.base };
         in_string.then_some(Token { kind: TokenKind::String { escaped: self.escaped }, span })
+    }
+
+    /// Whether any string so far has a `\u` escape.
+    pub(super) fn has_unicode_escapes(&self) -> bool {
+        self.has_unicode_escapes
     }
 
     /// Whether the top-level value is complete.
@@ -309,7 +315,10 @@ impl Lexer {
                 (StringState::Escape, b'n' | b'"' | b'\\' | b't' | b'/' | b'r' | b'b' | b'f') => {
                     StringState::Plain
                 }
-                (StringState::Escape, b'u') => StringState::Hex { missing: 4 },
+                (StringState::Escape, b'u') => {
+                    self.has_unicode_escapes = true;
+                    StringState::Hex { missing: 4 }
+                }
                 (StringState::Hex { missing }, b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
                     if missing == 1 {
                         StringState::Plain

@@ -26,6 +26,10 @@ pub(super) enum Name {
     TemplateArguments,
     /// SGLang's LoRA adapter.
     AdapterPath,
+    /// The LoRA adapters of llama.cpp and TensorRT-LLM.
+    Adapters,
+    /// A chat template that replaces the model's own.
+    ChatTemplate,
     PreviousResponse,
     Items,
     Messages,
@@ -136,6 +140,8 @@ impl Name {
             b"reasoning" => Self::Reasoning,
             b"chat_template_kwargs" => Self::TemplateArguments,
             b"lora_path" => Self::AdapterPath,
+            b"lora" | b"lora_request" => Self::Adapters,
+            b"chat_template" => Self::ChatTemplate,
             b"previous_response_id" => Self::PreviousResponse,
             b"items" => Self::Items,
             b"messages" => Self::Messages,

@@ -181,7 +181,11 @@ impl Scanner {
             Err(SyntaxError::UnexpectedEnd) if self.is_truncated => {}
             last => drop(last.map_err(BodyError::Syntax)?),
         }
-        self.gatherer.finish(chunks)
+        let mut request = self.gatherer.finish(chunks)?;
+        if self.lexer.has_unicode_escapes() {
+            request.prompts.measure_escapes(chunks);
+        }
+        Ok(request)
     }
 }
 

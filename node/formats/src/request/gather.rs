@@ -7,12 +7,14 @@
 
 mod chat;
 mod finish;
+mod partition;
 mod prompt;
 
 use smallvec::SmallVec;
 
 use self::{
     chat::{Chat, SystemPrompt},
+    partition::CachePartition,
     prompt::PromptList,
 };
 use crate::{
@@ -61,9 +63,7 @@ pub(super) struct FieldCollector {
     model_value: Option<BodySpan>,
     stream: bool,
     include_usage: bool,
-    cache_salt: Option<BodySpan>,
-    /// SGLang's LoRA adapter, which has a prefix cache of its own.
-    adapter: Option<BodySpan>,
+    partition: CachePartition,
     /// The tool definitions, or the query of a scoring request.
     preface: Option<BodySpan>,
     /// A conversation's items, or the documents of a scoring request.
@@ -167,6 +167,7 @@ impl FieldCollector {
                 slot,
                 KeptValue::Preface
                     | KeptValue::Template(_)
+                    | KeptValue::Partition(_)
                     | KeptValue::Prompt
                     | KeptValue::PromptElement
             );
@@ -179,6 +180,7 @@ impl FieldCollector {
             KeptValue::Model => &mut self.model_value,
             KeptValue::Preface => &mut self.preface,
             KeptValue::Input => &mut self.input,
+            KeptValue::Partition(name) => return self.partition.set(name, span),
             KeptValue::Template(label) => {
                 self.template.retain(|(other, _)| *other != label);
                 return self.template.extend(span.map(|span| (label, span)));
@@ -286,10 +288,9 @@ impl FieldCollector {
                 self.include_usage = false;
                 return enter_object(token, JsonContainer::StreamOptions);
             }
-            Name::CacheSalt | Name::ExtraKey => {
-                self.cache_salt = token.string().or(self.cache_salt);
+            name if CachePartition::depends_on(name) && token.kind != TokenKind::Null => {
+                return ValueAction::Keep(KeptValue::Partition(name));
             }
-            Name::AdapterPath => self.adapter = token.string(),
             name => return self.prompt_part(name, token),
         }
         ValueAction::None
@@ -381,6 +382,8 @@ enum KeptValue {
     Input,
     /// The chat template argument with this label.
     Template(FixedText),
+    /// A field that partitions the engine's cache.
+    Partition(Name),
     /// The `input` of an Anthropic content block, which stays in body order.
     Block,
     /// A prompt that is an object, unless it is empty.

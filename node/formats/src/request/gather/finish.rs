@@ -55,17 +55,13 @@ impl FieldCollector {
         if !self.prompt.is_batch {
             self.prepend_preamble(chunks);
         }
-        let mut prompts = Prompts { pieces: self.pieces.kept, is_batch: self.prompt.is_batch };
+        let mut prompts =
+            Prompts { pieces: self.pieces.kept, is_batch: self.prompt.is_batch, escape_bytes: 0 };
         if !prompts.is_batch {
             prompts.add_media(self.media.kept);
             prompts.pieces.truncate(PIECES_MAX);
         }
         prompts.measure_media(chunks);
-        let mut cache_salt = decode(chunks, self.cache_salt);
-        if self.adapter.is_some() {
-            cache_salt.push('\0');
-            cache_salt.push_str(&decode(chunks, self.adapter));
-        }
         let location =
             self.model_value.map_or(ModelLocation::Missing(fields_start), ModelLocation::Value);
         Ok(ScannedRequest {
@@ -73,7 +69,7 @@ impl FieldCollector {
             model: Model { name: decode(chunks, self.model), location: Some(location) },
             stream: self.stream,
             include_usage: self.include_usage,
-            cache_salt,
+            cache_salt: self.partition.salt(chunks),
             previous_response: decode(chunks, self.prompt.previous_response),
             unparsed: (self.api.has_prompt() && prompts.count() == 0)
                 .then_some(UnparsedReason::Prompt),

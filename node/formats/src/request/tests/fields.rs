@@ -208,6 +208,43 @@ fn an_adapter_is_part_of_the_cache_salt() {
 }
 
 #[test]
+fn every_field_that_partitions_the_cache_is_hashed_in_any_order() {
+    let salt = |fields: &[String]| {
+        let body = format!(r#"{{"prompt":"x",{}}}"#, fields.join(","));
+        parse(Api::Completions, body, 3).1.cache_salt
+    };
+    let names = ["cache_salt", "extra_key", "lora_path", "lora", "chat_template"];
+    let mut fields = names.map(|name| format!(r#""{name}":"a""#));
+    let mut salts = std::collections::BTreeSet::from([salt(&fields)]);
+    for (at, name) in names.into_iter().enumerate() {
+        for value in ["null", r#""b""#, r#"["a","b"]"#, r#"[{"id":1}]"#] {
+            let mut changed = fields.clone();
+            changed[at] = format!(r#""{name}":{value}"#);
+            // A salt and an extra key mean the same as long as a request has only one of them.
+            let is_known = (name, value) == ("extra_key", "null");
+            assert_eq!(salts.insert(salt(&changed)), !is_known, "{changed:?}");
+        }
+    }
+    let forwards = salt(&fields);
+    fields.reverse();
+    assert_eq!(salt(&fields), forwards);
+}
+
+#[test]
+fn unicode_escapes_count_and_match_as_the_text_that_they_encode() {
+    let body = |text: &str| {
+        let text = text.repeat(100);
+        format!(r#"{{"tools":[{{"description":"{text}"}}],"messages":[{{"content":"{text}"}}]}}"#)
+    };
+    let (plain_text, plain) = parse(Api::Chat, body(r#"Ж 中😀<\n\\u\""#), usize::MAX);
+    for size in [1, 5, usize::MAX] {
+        let escaped = body(r#"\u0416 \u4e2d\ud83d\ude00\u003c\n\\u\""#);
+        let (text, request) = parse(Api::Chat, escaped, size);
+        assert_eq!((&text, request.prompts.tokens()), (&plain_text, plain.prompts.tokens()));
+    }
+}
+
+#[test]
 fn images_differ_by_url_and_are_as_long_as_their_tokens() {
     let body = |url: &str| {
         format!(
