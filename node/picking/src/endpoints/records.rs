@@ -122,7 +122,11 @@ impl PoolRecords {
         }
         let restarted = !record.has_incarnation
             && before.is_some_and(|before| shows_restart(&before.load, &scraped.sample.load));
-        if !restarted {
+        // vLLM discards its KV cache when it goes to sleep. Waking counts as well, for a replica or
+        // a Raft leader that was not there when the sleep began.
+        let was_emptied =
+            before.is_some_and(|it| it.load.is_asleep != scraped.sample.load.is_asleep);
+        if !restarted && !was_emptied {
             member.endpoint.state.breaker.record(
                 BreakerEvent::ScrapeSucceeded,
                 scraped.sample.sampled_at,
@@ -135,12 +139,14 @@ impl PoolRecords {
         let state = Arc::<EndpointState>::default();
         let sample = Sample { counted: state.load.counter(), ..scraped.sample };
         member.sample = Some(Arc::new(sample));
-        member.endpoint = Arc::new(PoolEndpoint {
-            incarnation: Some(successor(ended.incarnation.as_deref())),
-            slot: self.slots.claim(&state),
-            state,
-            ..PoolEndpoint::clone(ended)
-        });
+        let mut next =
+            PoolEndpoint { slot: self.slots.claim(&state), state, ..PoolEndpoint::clone(ended) };
+        if restarted {
+            next.incarnation = Some(successor(ended.incarnation.as_deref()));
+        } else {
+            next.cache_resets = next.cache_resets.saturating_add(1);
+        }
+        member.endpoint = Arc::new(next);
         PoolChange::Members
     }
 }

@@ -31,6 +31,9 @@ pub struct PoolEndpoint {
     /// The incarnation of the engine's process, as named by the endpoint source. If that names
     /// none, it is `restart-1` and so on once the metrics have shown a restart.
     pub incarnation: Option<String>,
+    /// How often this replica has seen the engine empty its KV cache without a restart. Like a
+    /// restart, that gives the endpoint a new slot and state.
+    pub cache_resets: u32,
     /// The small number by which the prefix index refers to this incarnation (see `slots.rs`).
     pub slot: u32,
     pub state: Arc<EndpointState>,
@@ -45,6 +48,7 @@ impl PoolEndpoint {
             key,
             labels: BTreeMap::new(),
             incarnation: None,
+            cache_resets: 0,
             slot,
             state: Arc::default(),
         }

@@ -172,6 +172,30 @@ fn incarnations_from_the_source_override_restarts_in_the_metrics() {
 }
 
 #[test]
+fn an_engine_that_sleeps_or_wakes_loses_its_state_but_keeps_its_incarnation() {
+    for listed in [listed("a"), incarnation("a", "1")] {
+        let (mut pool, mut now) = (pool(std::slice::from_ref(&listed)), clock::now());
+        for (is_asleep, cache_resets) in [(false, 0), (true, 1), (true, 1), (false, 2), (false, 2)]
+        {
+            let before = endpoint(&pool, "a");
+            now += SECOND;
+            scrape(&mut pool, now, Load { is_asleep, ..started(100.0) });
+            assert_eq!(pool.apply(PoolEvent::Upserted(listed.clone())), PoolChange::Nothing);
+            let after = endpoint(&pool, "a");
+            assert_eq!(
+                (after.cache_resets, &after.incarnation),
+                (cache_resets, &listed.incarnation)
+            );
+            let is_kept = before.cache_resets == cache_resets;
+            assert_eq!(
+                (after.state.is_same(&before.state), after.slot == before.slot),
+                (is_kept, is_kept)
+            );
+        }
+    }
+}
+
+#[test]
 fn a_pool_restored_from_a_view_keeps_every_incarnation() {
     let slots = Arc::<Slots>::default();
     let mut first = PoolRecords::from_view(&View::default(), Arc::clone(&slots));

@@ -52,6 +52,8 @@ struct EndpointObservation {
     resized_at: Option<Instant>,
     /// The number of restarts observed at the last comparison.
     restarts: Option<u64>,
+    /// The endpoint's cache resets when it joined, or when this leader first saw it.
+    cache_resets: Option<u32>,
     learned: LearnedCapacity,
     /// Whether the logged capacity may be a cap, which must be lifted even if none is scraped.
     had_cap: bool,
@@ -107,6 +109,11 @@ impl PoolDiff {
             let desired = (reported.is_some() || observed.had_cap).then_some(capacity);
             changes.extend(match endpoints.get(&address) {
                 None => observed.join_change(member, capacity, now),
+                // Replicas identify an incarnation by its name or start time, so an emptied cache
+                // cannot get a new one. The endpoint leaves, and joins at the next comparison.
+                Some(&(known, _)) if observed.was_emptied(member) => {
+                    Some(EndpointChange::Left { endpoint: Endpoint::new(address, known) })
+                }
                 Some(&(known, logged)) => {
                     observed.restart_change(member, known, capacity).or_else(|| {
                         let differs = desired.filter(|&blocks| blocks != logged.capacity_blocks)?;
@@ -137,10 +144,20 @@ impl EndpointObservation {
             last_at: now,
             resized_at: None,
             restarts: None,
+            cache_resets: None,
             learned: LearnedCapacity::default(),
             had_cap: false,
             cached: CacheHits::default(),
         }
+    }
+
+    /// Whether the engine has emptied its cache since it joined the index.
+    fn was_emptied(&mut self, member: &Member) -> bool {
+        let resets = member.endpoint.cache_resets;
+        let known = self.cache_resets.get_or_insert(resets);
+        // The count starts again with each incarnation that the source names.
+        *known = resets.min(*known);
+        resets > *known
     }
 
     fn join_change(
@@ -155,6 +172,7 @@ impl EndpointObservation {
         }
         let observed = ObservedIncarnation::of(member);
         self.restarts = observed.restarts();
+        self.cache_resets = Some(member.endpoint.cache_resets);
         let incarnation = observed.incarnation().unwrap_or(Incarnation(1));
         let endpoint = Endpoint::new(member.endpoint.key.address, incarnation);
         Some(EndpointChange::Joined { endpoint, replaces: None, capacity_blocks })

@@ -135,6 +135,26 @@ fn a_restart_that_only_this_replica_observed_counts_once() {
 }
 
 #[test]
+fn an_engine_that_has_emptied_its_cache_leaves_and_joins_as_the_same_incarnation() {
+    for name in [None, Some("container-1")] {
+        let (mut pool, mut diff, now) = (Pool::default(), PoolDiff::new(settings()), clock::now());
+        let after = |cache_resets| {
+            let (incarnation, a) =
+                (name.map(str::to_owned), PoolEndpoint::clone(&endpoint("a", 0)));
+            let a = Arc::new(PoolEndpoint { incarnation, cache_resets, ..a });
+            with_metrics(view(&[&a]), 500, Some(1e9))
+        };
+        pool.reconcile(&mut diff, &after(0), now);
+        let joined = pool.0.clone();
+        assert_eq!(pool.reconcile(&mut diff, &after(1), now), ["10.0.0.0:8000 left"]);
+        assert_eq!(pool.reconcile(&mut diff, &after(1), now), ["10.0.0.0:8000 joined 500"]);
+        assert_eq!(pool.reconcile(&mut diff, &after(1), now), NOTHING);
+        assert_eq!(pool.0, joined);
+        assert_eq!(pool.reconcile(&mut PoolDiff::new(settings()), &after(7), now), NOTHING);
+    }
+}
+
+#[test]
 fn a_cache_size_that_keeps_changing_is_applied_at_intervals() {
     let (mut pool, mut diff) = (Pool::default(), PoolDiff::new(settings()));
     let (start, a) = (clock::now(), endpoint("a", 0));
