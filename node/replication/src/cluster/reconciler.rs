@@ -81,6 +81,8 @@ impl PoolReconciler {
 
     /// The changes to propose.
     fn items(&self, diff: &mut PoolDiff, published: &Arc<PublishedState>) -> Vec<Item> {
+        // Read first, so that a settled estimate is never paired with an earlier value.
+        let are_sizes_settled = self.view.token_lengths().is_settled();
         let sizes = TextSizes {
             block_bytes: published.parameters.hash.block_bytes(),
             bytes_per_token: self.view.token_lengths().bytes_per_token(),
@@ -92,8 +94,13 @@ impl PoolReconciler {
             })
         };
         let caps = self.caps(published);
-        let pool =
-            IndexedPool { endpoints: &published.endpoints, sizes, is_full: &is_full, caps: &caps };
+        let pool = IndexedPool {
+            endpoints: &published.endpoints,
+            sizes,
+            are_sizes_settled,
+            is_full: &is_full,
+            caps: &caps,
+        };
         let now = clock::now();
         let observed = self.gossip.status();
         let since = now.checked_sub(ABSENT_MAX).unwrap_or(now);

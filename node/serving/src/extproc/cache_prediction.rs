@@ -3,11 +3,16 @@
 //! model's tokens per byte.
 
 use convoy_picking::endpoints::{CacheHits, PoolEndpoint};
+use convoy_runtime::clock;
 
 use super::{
     incoming_request::IncomingRequest, picked_endpoint::PickedEndpoint, record::RequestRecord,
 };
 use crate::{prefix::PromptLength, published::TokenLengths};
+
+/// A longer hit weighs as much as one of this length. Whether a prompt is still cached is one
+/// observation, however long it is, and the learned cache size must rest on several.
+const HIT_TOKENS_MAX: u64 = 20_000;
 
 /// What the pick predicted about a prompt.
 #[derive(Debug)]
@@ -23,14 +28,16 @@ pub(super) struct CachePrediction {
 
 impl CachePrediction {
     /// Returns `None` if the usage will not be comparable: for several prompts, engines report
-    /// either one or all, and the token count of images is only an estimate.
+    /// either one or all, the token count of images is only an estimate, and the messages of a
+    /// stored response are not in the request.
     pub(super) fn new(
         request: &IncomingRequest,
         picked: &PickedEndpoint,
         record: &RequestRecord,
     ) -> Option<Self> {
-        let prompts = &request.scanned()?.prompts;
-        if prompts.count() != 1 || prompts.has_media() {
+        let scanned = request.scanned()?;
+        let prompts = &scanned.prompts;
+        if prompts.count() != 1 || prompts.has_media() || !scanned.previous_response.is_empty() {
             return None;
         }
         let pick = record.pick.as_ref()?;
@@ -54,7 +61,7 @@ impl CachePrediction {
             return;
         };
         if self.length.unhashed_bytes == 0 {
-            token_lengths.observe(record.target_model(), self.length.text, prompt);
+            token_lengths.observe(record.target_model(), self.length.text, prompt, clock::now());
         }
         let state = &endpoint.state;
         // vLLM omits `cached_tokens` when it is 0.
@@ -62,7 +69,9 @@ impl CachePrediction {
         if !record.response.is_rerouted
             && let Some((share, actual)) = self.share.zip(actual)
         {
-            let mut cached = cached_tokens(share, self.block_tokens, prompt, actual);
+            let cached = cached_tokens(share, self.block_tokens, prompt, actual);
+            // No token is shorter than a byte, whatever the usage says.
+            let mut cached = limited(cached, HIT_TOKENS_MAX.min(self.length.bytes()));
             if self.is_old {
                 (cached.old_predicted, cached.old_actual) = (cached.predicted, cached.actual);
             }
@@ -89,9 +98,28 @@ fn cached_tokens(share: f64, block_tokens: u32, prompt: u64, actual: u64) -> Cac
     CacheHits { predicted, actual, ..CacheHits::default() }
 }
 
+/// Scales `hits` down to at most `tokens_max` predicted tokens.
+fn limited(hits: CacheHits, tokens_max: u64) -> CacheHits {
+    if hits.predicted <= tokens_max {
+        return hits;
+    }
+    let actual = u128::from(hits.actual) * u128::from(tokens_max) / u128::from(hits.predicted);
+    CacheHits { predicted: tokens_max, actual: actual.try_into().unwrap_or(tokens_max), ..hits }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_giant_prompt_or_an_absurd_usage_keeps_its_hit_rate_but_not_its_weight() {
+        for (prompt, actual, expected) in
+            [(1 << 20, 1 << 19, 10_000), (u64::MAX, 0, 0), (u64::MAX, u64::MAX, 20_000)]
+        {
+            let hits = limited(cached_tokens(1.0, 0, prompt, actual), HIT_TOKENS_MAX);
+            assert_eq!((hits.predicted, hits.actual), (20_000, expected));
+        }
+    }
 
     #[test]
     fn a_hit_is_full_despite_uneven_token_density() {

@@ -1,27 +1,35 @@
-//! Estimates token counts without a tokenizer, by online ridge regression on the `usage` in
-//! responses.
+//! Estimates token counts without a tokenizer, from the `usage` in responses.
 //!
 //! English has about four bytes per token, while four bytes of Chinese can be one to three tokens,
 //! depending on the vocabulary. Each model therefore has two rates:
 //!
 //! ```text
 //! tokens ≈ a·ascii_bytes + o·other_bytes
-//!
-//! minimise  Σ (tokens − a·ascii_bytes − o·other_bytes)² / bytes  +  P·((a − a₀)² + (o − o₀)²)
 //! ```
 //!
-//! P is [`PRIOR_BYTES`]. A model's prior (a₀, o₀) is the fit over all models, whose own prior is
-//! four bytes per token. Replicas gossip the sums of the normal equations.
+//! A response's tokens are divided between the two kinds of bytes as the current rates predict,
+//! and each part updates its own moving average (see `average.rs`). Traffic in one language thus
+//! leaves the rate of another alone. A model's prior is the rate over all models, whose own prior
+//! is four bytes per token. A third average, the *mix*, covers all traffic and converts cache sizes
+//! to bytes. Replicas gossip their averages.
+//!
+//! Once an estimate has settled, one response moves it by less than a tenth. After any history, a
+//! replica that sees four responses a second is within a fifth of the truth in a minute.
+
+mod average;
 
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError},
+    time::Instant,
 };
 
 use arc_swap::ArcSwap;
 use convoy_formats::PieceSource;
 use convoy_picking::settings::TOKEN_BYTES;
 use convoy_proto::replica::TokenLengthStats;
+
+use self::average::{ByteRate, PeerAverage, RATES, TokenAverage};
 
 /// Models with their own rates. The rest share rates, which works because a pool's adapters share a
 /// vocabulary.
@@ -33,29 +41,19 @@ const NAME_BYTES_MAX: usize = 256;
 /// Shorter prompts are dominated by the chat template's tokens.
 const OBSERVED_BYTES_MIN: u64 = 1024;
 
-/// Plausible range of tokens per byte. Values outside it come from engines that do not count the
-/// whole prompt.
-const RATE_MIN: f64 = 1.0 / 16.0;
-const RATE_MAX: f64 = 1.0;
-
-/// The prior is four bytes per token, weighted like this many observed bytes.
-const PRIOR_BYTES: f64 = 4096.0;
+/// The prior, in tokens per byte.
 const PRIOR_RATE: f64 = 0.25;
 
-/// The sums are halved whenever they cover this many bytes, so that the fit follows changes in the
-/// traffic.
-const DECAY_BYTES: f64 = 8_388_608.0;
-
-/// A longer prompt weighs only as much as one of this length. A few huge prompts would otherwise
-/// displace all others from the fit, and yield sums that peers reject.
-const WEIGHT_BYTES_MAX: f64 = DECAY_BYTES / 16.0;
+/// A response counts as having at most this many times the predicted tokens. One with too few
+/// needs no limit, since it cannot have fewer than none.
+const SURPRISE_MAX: f64 = 2.0;
 
 /// Rates are republished when one has changed by this fraction.
 const RATE_STEP: f64 = 0.01;
 
 /// The threshold for the mean bytes per token is higher: it converts cache sizes, so each change
 /// updates the index.
-const BYTES_PER_TOKEN_STEP: f64 = 0.05;
+const BYTES_PER_TOKEN_STEP: f64 = 0.04;
 
 /// A prompt's length, split by the kinds of bytes that tokenize differently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,17 +71,6 @@ struct TokenRates {
     other: f64,
 }
 
-/// The sums of the normal equations for [`TokenRates`]. Each prompt is weighted by the inverse of
-/// its length.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct TextSums {
-    ascii_ascii: f64,
-    ascii_other: f64,
-    other_other: f64,
-    ascii_tokens: f64,
-    other_tokens: f64,
-}
-
 /// The token estimator for all models. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct TokenLengths(Arc<SharedLengths>);
@@ -99,15 +86,31 @@ struct SharedLengths {
 struct PublishedRates {
     models: BTreeMap<Box<str>, TokenRates>,
     all: TokenRates,
-    /// The mean over all models.
+    /// The mean over all traffic.
     bytes_per_token: f64,
+    is_settled: bool,
 }
 
 #[derive(Debug, Default)]
 struct Observations {
-    own: BTreeMap<Box<str>, TextSums>,
-    /// The other replicas' sums, by origin.
-    others: BTreeMap<u64, Vec<(Box<str>, TextSums)>>,
+    models: BTreeMap<Box<str>, ModelObservations>,
+    mix: TokenAverage,
+    traffic: ByteRate,
+    /// By origin.
+    peers: BTreeMap<u64, PeerObservations>,
+}
+
+#[derive(Debug, Default)]
+struct ModelObservations {
+    /// For ASCII and for other bytes.
+    averages: [TokenAverage; 2],
+    traffic: ByteRate,
+}
+
+#[derive(Debug, Default)]
+struct PeerObservations {
+    models: BTreeMap<Box<str>, [PeerAverage; 2]>,
+    mix: PeerAverage,
 }
 
 impl TextLength {
@@ -158,12 +161,15 @@ impl TokenLengths {
         self.0.published.load().bytes_per_token
     }
 
+    /// Whether [`Self::bytes_per_token`] rests on enough responses, rather than on the prior.
+    pub fn is_settled(&self) -> bool {
+        self.0.published.load().is_settled
+    }
+
     /// Records that a prompt of this `length` had `tokens` tokens with `model`.
-    pub fn observe(&self, model: &str, length: TextLength, tokens: u64) {
-        let bytes = length.ascii_bytes + length.other_bytes;
-        let rate = float(tokens) / float(bytes.max(1));
-        let is_plausible = (RATE_MIN..=RATE_MAX).contains(&rate);
-        if bytes < OBSERVED_BYTES_MIN || length.placeholder_bytes > 0 || !is_plausible {
+    pub fn observe(&self, model: &str, length: TextLength, tokens: u64, now: Instant) {
+        let (bytes, tokens) = (float(length.bytes()), float(tokens));
+        if length.bytes() < OBSERVED_BYTES_MIN || !RATES.contains(&(tokens / bytes)) {
             return;
         }
         // Never block: if another thread has the lock, skip this observation.
@@ -172,41 +178,43 @@ impl TokenLengths {
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => return,
         };
-        let name = if observations.can_track(model) { model } else { "" };
-        if !observations.own.contains_key(name) {
-            observations.own.insert(name.into(), TextSums::default());
-        }
-        if let Some(sums) = observations.own.get_mut(name) {
-            sums.observe(float(length.ascii_bytes), float(length.other_bytes), float(tokens));
+        let published = self.0.published.load();
+        let rate = (tokens / bytes).min(SURPRISE_MAX / published.bytes_per_token);
+        observations.observe_mix(bytes, rate, now);
+        if length.placeholder_bytes == 0 {
+            let name = if observations.can_track(model) { model } else { "" };
+            let rates = published.models.get(name).copied().unwrap_or(published.all);
+            observations.observe_model(name, rates, length, tokens, now);
         }
         self.publish(&observations);
     }
 
-    /// This replica's own sums, to gossip to the others.
+    /// This replica's own averages, to gossip to the others.
     pub fn to_gossip(&self) -> Vec<TokenLengthStats> {
         let observations = self.lock();
-        let sums = observations.own.iter().map(|(model, sums)| (model, sums.to_array().to_vec()));
-        sums.map(|(model, sums)| TokenLengthStats { model: model.to_string(), sums }).collect()
+        let models = observations.models.iter().map(|(model, observed)| {
+            let [ascii, other] = observed.averages;
+            let sums = vec![ascii.bytes, 0.0, other.bytes, ascii.tokens, other.tokens];
+            TokenLengthStats { model: model.to_string(), sums }
+        });
+        let TokenAverage { bytes, tokens } = observations.mix;
+        let mix = TokenLengthStats { model: String::new(), sums: vec![bytes, tokens] };
+        models.chain((bytes > 0.0).then_some(mix)).collect()
     }
 
-    /// Replaces the sums of the replica with this `origin`.
-    pub fn receive(&self, origin: u64, text: Vec<TokenLengthStats>) {
-        let received = |TokenLengthStats { model, sums }: TokenLengthStats| {
-            let sums = TextSums::from_array(sums.try_into().ok()?)?;
-            (model.len() <= NAME_BYTES_MAX).then(|| (model.into_boxed_str(), sums))
-        };
-        let received = text.into_iter().take(MODELS_MAX + 1).filter_map(received).collect();
+    /// Replaces the averages of the replica with this `origin`.
+    pub fn receive(&self, origin: u64, received: Vec<TokenLengthStats>) {
         let mut observations = self.lock();
-        observations.others.insert(origin, received);
+        observations.peers.entry(origin).or_default().replace(received);
         self.publish(&observations);
     }
 
-    /// Drops the sums of replicas whose origin fails `is_known`.
+    /// Drops the averages of replicas whose origin fails `is_known`.
     pub fn retain_replicas(&self, is_known: impl Fn(u64) -> bool) {
         let mut observations = self.lock();
-        let before = observations.others.len();
-        observations.others.retain(|&origin, _| is_known(origin));
-        if observations.others.len() < before {
+        let before = observations.peers.len();
+        observations.peers.retain(|&origin, _| is_known(origin));
+        if observations.peers.len() < before {
             self.publish(&observations);
         }
     }
@@ -218,7 +226,8 @@ impl TokenLengths {
     fn publish(&self, observations: &Observations) {
         let before = self.0.published.load();
         let mut now = observations.rates();
-        if !differs(before.bytes_per_token, now.bytes_per_token, BYTES_PER_TOKEN_STEP) {
+        let has_moved = differs(before.bytes_per_token, now.bytes_per_token, BYTES_PER_TOKEN_STEP);
+        if !has_moved && now.is_settled == before.is_settled {
             now.bytes_per_token = before.bytes_per_token;
         }
         if now.differs(&before) {
@@ -229,24 +238,93 @@ impl TokenLengths {
 
 impl Observations {
     fn can_track(&self, model: &str) -> bool {
-        self.own.contains_key(model) || self.own.len() < MODELS_MAX && model.len() <= NAME_BYTES_MAX
+        self.models.contains_key(model)
+            || self.models.len() < MODELS_MAX && model.len() <= NAME_BYTES_MAX
+    }
+
+    fn observe_mix(&mut self, bytes: f64, rate: f64, now: Instant) {
+        let gain = self.traffic.gain(bytes, now);
+        self.mix.observe(rate, gain);
+        self.peers.values_mut().for_each(|peer| peer.mix.decay(gain));
+    }
+
+    /// Scales the model's current `rates` by the error of their prediction. Each average gains in
+    /// proportion to its part of that prediction.
+    fn observe_model(
+        &mut self,
+        name: &str,
+        rates: TokenRates,
+        length: TextLength,
+        tokens: f64,
+        now: Instant,
+    ) {
+        let model = self.models.entry(name.into()).or_default();
+        let ascii = rates.ascii * float(length.ascii_bytes);
+        let other = rates.other * float(length.other_bytes);
+        let surprise = (tokens / (ascii + other)).min(SURPRISE_MAX);
+        let gain = model.traffic.gain(float(length.bytes()), now);
+        let gains = [ascii, other].map(|part| gain * part / ascii.max(other));
+        let samples = [rates.ascii, rates.other].into_iter().zip(gains);
+        for (average, (rate, gain)) in model.averages.iter_mut().zip(samples) {
+            average.observe(rate * surprise, gain);
+        }
+        for averages in self.peers.values_mut().filter_map(|peer| peer.models.get_mut(name)) {
+            averages.iter_mut().zip(gains).for_each(|(average, gain)| average.decay(gain));
+        }
     }
 
     fn rates(&self) -> PublishedRates {
-        let others = self.others.values().flatten().map(|(model, sums)| (model, sums));
-        let mut models: BTreeMap<&str, TextSums> = BTreeMap::new();
-        let mut all = TextSums::default();
-        for (model, sums) in self.own.iter().chain(others) {
-            all.add(sums);
-            models.entry(model).or_default().add(sums);
+        let own = self.models.iter().map(|(model, observed)| (model, observed.averages));
+        let peers = self.peers.values().flat_map(|peer| &peer.models);
+        let peers = peers.map(|(model, averages)| (model, averages.map(PeerAverage::current)));
+        let mut models: BTreeMap<&str, [TokenAverage; 2]> = BTreeMap::new();
+        let mut all = [TokenAverage::default(); 2];
+        for (model, [ascii, other]) in own.chain(peers) {
+            for [ascii_sum, other_sum] in [&mut all, models.entry(model).or_default()] {
+                (*ascii_sum, *other_sum) = (ascii_sum.plus(ascii), other_sum.plus(other));
+            }
         }
-        let overall = all.rates(TokenRates { ascii: PRIOR_RATE, other: PRIOR_RATE });
-        let models = models.into_iter().map(|(model, sums)| (model.into(), sums.rates(overall)));
+        let rates = |[ascii, other]: [TokenAverage; 2], prior: TokenRates| TokenRates {
+            ascii: ascii.rate(prior.ascii),
+            other: other.rate(prior.other),
+        };
+        let all = rates(all, TokenRates { ascii: PRIOR_RATE, other: PRIOR_RATE });
+        let models = models.into_iter().map(|(model, sums)| (model.into(), rates(sums, all)));
+        let mix = self.peers.values().fold(self.mix, |mix, peer| mix.plus(peer.mix.current()));
         PublishedRates {
             models: models.collect(),
-            all: overall,
-            bytes_per_token: all.bytes_per_token(),
+            all,
+            bytes_per_token: 1.0 / mix.rate(PRIOR_RATE),
+            is_settled: mix.is_settled(),
         }
+    }
+}
+
+impl PeerObservations {
+    /// Reads the averages of a message, and ignores those that no set of prompts could produce.
+    fn replace(&mut self, received: Vec<TokenLengthStats>) {
+        let before = std::mem::take(&mut self.models);
+        let (mut mix, mut all) = (None, TokenAverage::default());
+        for TokenLengthStats { model, sums } in received.into_iter().take(MODELS_MAX + 2) {
+            match *sums.as_slice() {
+                [bytes, tokens] => mix = TokenAverage::checked(bytes, tokens),
+                [ascii, both, other, ascii_tokens, other_tokens]
+                    if model.len() <= NAME_BYTES_MAX =>
+                {
+                    let ascii = TokenAverage::checked(ascii + both, ascii_tokens);
+                    let other = TokenAverage::checked(other + both, other_tokens);
+                    let Some((ascii, other)) = ascii.zip(other) else { continue };
+                    all = all.plus(ascii).plus(other);
+                    let [old_ascii, old_other] =
+                        before.get(model.as_str()).copied().unwrap_or_default();
+                    self.models
+                        .insert(model.into(), [old_ascii.updated(ascii), old_other.updated(other)]);
+                }
+                _ => {}
+            }
+        }
+        // Version 0.1 sends no mix, and its sums are proportional to the traffic.
+        self.mix = self.mix.updated(mix.unwrap_or(all));
     }
 }
 
@@ -258,7 +336,8 @@ impl PublishedRates {
         let model_differs = |model: &str, now: &TokenRates| {
             before.models.get(model).is_none_or(|before| rates(before, now))
         };
-        differs(before.bytes_per_token, self.bytes_per_token, RATE_STEP)
+        self.is_settled != before.is_settled
+            || differs(before.bytes_per_token, self.bytes_per_token, RATE_STEP)
             || rates(&before.all, &self.all)
             || self.models.iter().any(|(model, now)| model_differs(model, now))
     }
@@ -272,74 +351,6 @@ impl Default for PublishedRates {
 
 fn differs(before: f64, now: f64, step: f64) -> bool {
     (now - before).abs() > before * step
-}
-
-impl TextSums {
-    fn observe(&mut self, ascii: f64, other: f64, tokens: f64) {
-        let bytes = ascii + other;
-        let weight = (WEIGHT_BYTES_MAX / bytes).min(1.0) / bytes;
-        self.add(&Self {
-            ascii_ascii: weight * ascii * ascii,
-            ascii_other: weight * ascii * other,
-            other_other: weight * other * other,
-            ascii_tokens: weight * ascii * tokens,
-            other_tokens: weight * other * tokens,
-        });
-        if self.bytes() > DECAY_BYTES {
-            *self = Self::from_sums(self.to_array().map(|sum| sum / 2.0));
-        }
-    }
-
-    fn add(&mut self, more: &Self) {
-        self.ascii_ascii += more.ascii_ascii;
-        self.ascii_other += more.ascii_other;
-        self.other_other += more.other_other;
-        self.ascii_tokens += more.ascii_tokens;
-        self.other_tokens += more.other_tokens;
-    }
-
-    /// The total length of the observed prompts.
-    fn bytes(&self) -> f64 {
-        self.ascii_ascii + 2.0 * self.ascii_other + self.other_other
-    }
-
-    fn bytes_per_token(&self) -> f64 {
-        let tokens = self.ascii_tokens + self.other_tokens;
-        (self.bytes() + PRIOR_BYTES) / (tokens + PRIOR_BYTES * PRIOR_RATE)
-    }
-
-    /// Solves the 2×2 normal equations by Cramer's rule, with `prior` weighted like [`PRIOR_BYTES`]
-    /// of each kind.
-    fn rates(&self, prior: TokenRates) -> TokenRates {
-        let (ascii, other) = (self.ascii_ascii + PRIOR_BYTES, self.other_other + PRIOR_BYTES);
-        let ascii_tokens = self.ascii_tokens + PRIOR_BYTES * prior.ascii;
-        let other_tokens = self.other_tokens + PRIOR_BYTES * prior.other;
-        let determinant = ascii * other - self.ascii_other * self.ascii_other;
-        let rate = |rate: f64| rate.clamp(RATE_MIN, RATE_MAX);
-        TokenRates {
-            ascii: rate((ascii_tokens * other - other_tokens * self.ascii_other) / determinant),
-            other: rate((other_tokens * ascii - ascii_tokens * self.ascii_other) / determinant),
-        }
-    }
-
-    fn to_array(self) -> [f64; 5] {
-        let Self { ascii_ascii, ascii_other, other_other, ascii_tokens, other_tokens } = self;
-        [ascii_ascii, ascii_other, other_other, ascii_tokens, other_tokens]
-    }
-
-    fn from_sums(
-        [ascii_ascii, ascii_other, other_other, ascii_tokens, other_tokens]: [f64; 5],
-    ) -> Self {
-        Self { ascii_ascii, ascii_other, other_other, ascii_tokens, other_tokens }
-    }
-
-    /// Validates gossiped sums. Returns `None` if no set of prompts could have produced them.
-    fn from_array(sums: [f64; 5]) -> Option<Self> {
-        let parsed = Self::from_sums(sums);
-        let is_valid = sums.iter().all(|sum| (0.0..=2.0 * DECAY_BYTES).contains(sum))
-            && parsed.ascii_other.powi(2) <= parsed.ascii_ascii * parsed.other_other * 1.001;
-        is_valid.then_some(parsed)
-    }
 }
 
 #[cfg(test)]

@@ -39,6 +39,8 @@ pub(super) struct PoolDiff {
 pub(super) struct IndexedPool<'a> {
     pub(super) endpoints: &'a IndexedEndpoints,
     pub(super) sizes: TextSizes,
+    /// Whether the bytes per token in `sizes` have been learned, rather than assumed.
+    pub(super) are_sizes_settled: bool,
     /// Whether the index has filled an endpoint's capacity.
     pub(super) is_full: &'a dyn Fn(EndpointSlot) -> bool,
     /// Per-endpoint limits in blocks, for pools that exceed their fair share of the index.
@@ -72,7 +74,7 @@ impl PoolDiff {
         &mut self,
         view: &View,
         listed_elsewhere: &dyn Fn(SocketAddr) -> bool,
-        IndexedPool { endpoints, sizes, is_full, caps }: IndexedPool<'_>,
+        IndexedPool { endpoints, sizes, are_sizes_settled, is_full, caps }: IndexedPool<'_>,
         now: Instant,
     ) -> Vec<EndpointChange> {
         // An endpoint's absence counts from this leader's first comparison.
@@ -93,10 +95,8 @@ impl PoolDiff {
             let cap = caps.get(&address).copied();
             if let (Some(reported), None) = (reported, cap) {
                 let logged = endpoints.get(&address).map(|(_, logged)| logged.capacity_blocks);
-                observed.learned.resume(
-                    logged.filter(|&blocks| blocks != assumed).unwrap_or(reported),
-                    reported,
-                );
+                let logged = logged.filter(|&blocks| blocks != assumed);
+                observed.learned.resume(logged, reported, are_sizes_settled);
             }
             let reported = reported.map(|blocks| observed.learned.scale(blocks));
             self.cached = self.cached.plus(cached.since(observed.cached));

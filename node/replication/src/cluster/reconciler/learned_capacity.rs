@@ -8,22 +8,29 @@
 //!
 //! ```text
 //! ratio = (actual / predicted hits of old tokens) / (the same for young tokens)
-//! ratio < 0.5                     factor *= 0.85
-//! ratio ≥ 0.9, and index is full  factor *= 1.2
+//! ratio < 0.5                     factor *= 0.92
+//! ratio ≥ 0.9, and index is full  factor *= 1.1
 //! ```
 //!
 //! *Old* tokens are in the older half of the index's LRU. A low hit rate overall says nothing about
 //! the size: models with recurrent layers can reuse a prefix only at a few positions.
+//!
+//! One response can decide one step at most, so it moves the factor by a tenth at most. A step needs
+//! hits on old tokens, and evictions are final, so recovery takes longer than a minute: with enough
+//! such hits, any factor comes to between 0.9 and 1.35 times the true one within five minutes.
 
 use std::time::{Duration, Instant};
 
 use convoy_picking::endpoints::CacheHits;
 
-/// The predicted old tokens that the pool needs for a step. Also the weight of the pool's prior.
-const OLD_TOKENS_MIN: u64 = 50_000;
+/// The predicted old tokens that the pool needs for a step.
+const OLD_TOKENS_MIN: u64 = 25_000;
 
 /// Shrinking needs more evidence: a few long prompts can miss by chance, and evictions are final.
-const OLD_TOKENS_MIN_TO_SHRINK: u64 = 400_000;
+const OLD_TOKENS_MIN_TO_SHRINK: u64 = 200_000;
+
+/// The weight of the pool's hit rate as the prior of an endpoint's.
+const PRIOR_TOKENS: f64 = 25_000.0;
 
 const SHRINK_BELOW: f64 = 0.5;
 
@@ -32,24 +39,26 @@ const GROW_FROM: f64 = 0.9;
 /// Below this, the server does not report its cache hits, or has almost none.
 const YOUNG_HIT_RATE_MIN: f64 = 0.02;
 
-const SHRINK: f64 = 0.85;
-const GROW: f64 = 1.2;
+const SHRINK: f64 = 0.92;
+const GROW: f64 = 1.1;
 
 const FACTOR_MIN: f64 = 0.05;
 const FACTOR_MAX: f64 = 8.0;
 
-/// A new leader relearns smaller factors. They may stem from the bytes-per-token estimate, which is
-/// also relearned after a restart, and would then be counted twice.
+/// A new leader relearns smaller factors. They may only show that the previous leader had another
+/// estimate of the bytes per token.
 const RESUMED_MIN: f64 = 1.5;
 
 /// The time between steps, so that evicted prompts have a chance to be requested again.
-const LEARN_INTERVAL: Duration = Duration::from_secs(10);
+const LEARN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The learned factor of one endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LearnedCapacity {
     factor: f64,
     is_resumed: bool,
+    /// A previous leader's capacity in blocks, until it can be converted to a factor; otherwise 0.
+    inherited: u32,
     /// The cache hit counters of the endpoint and of the pool at the last step.
     learned: (CacheHits, CacheHits),
     /// `None` before the first observation, which only sets the baseline.
@@ -58,17 +67,31 @@ pub(super) struct LearnedCapacity {
 
 impl Default for LearnedCapacity {
     fn default() -> Self {
-        Self { factor: 1.0, is_resumed: false, learned: Default::default(), learned_at: None }
+        Self {
+            factor: 1.0,
+            is_resumed: false,
+            inherited: 0,
+            learned: Default::default(),
+            learned_at: None,
+        }
     }
 }
 
 impl LearnedCapacity {
-    /// Resumes from a previous leader's factor: the capacity in the Raft log (`logged`) over the
-    /// one that the server reports. Only the first call counts.
-    pub(super) fn resume(&mut self, logged: u32, reported: u32) {
-        let factor = f64::from(logged) / f64::from(reported.max(1));
-        if !std::mem::replace(&mut self.is_resumed, true) && factor >= RESUMED_MIN {
-            self.factor = factor.min(FACTOR_MAX);
+    /// Resumes from the capacity that the Raft log had at the first call (`logged`).
+    ///
+    /// Its ratio to the `reported` one is a factor only once the bytes per token have settled, which
+    /// a restarted replica must learn again. Until then the logged capacity stays in effect.
+    pub(super) fn resume(&mut self, logged: Option<u32>, reported: u32, is_settled: bool) {
+        if !std::mem::replace(&mut self.is_resumed, true) {
+            self.inherited = logged.unwrap_or(0);
+        }
+        if is_settled {
+            let factor =
+                f64::from(std::mem::take(&mut self.inherited)) / f64::from(reported.max(1));
+            if factor >= RESUMED_MIN {
+                self.factor = (self.factor * factor).min(FACTOR_MAX);
+            }
         }
     }
 
@@ -105,7 +128,9 @@ impl LearnedCapacity {
         reason = "the cast saturates, and the factor is positive"
     )]
     pub(super) fn scale(self, reported: u32) -> u32 {
-        ((f64::from(reported) * self.factor) as u32).max(1)
+        let (reported, inherited) = (f64::from(reported), f64::from(self.inherited));
+        let blocks = reported.max(inherited) * self.factor;
+        (blocks.min(inherited.max(reported * FACTOR_MAX)) as u32).max(1)
     }
 }
 
@@ -121,7 +146,7 @@ fn old_to_young_ratio(own: CacheHits, pool: CacheHits) -> Option<f64> {
     (young >= YOUNG_HIT_RATE_MIN).then_some(old / young)
 }
 
-/// An endpoint's hit rate, with the pool's rate as a prior worth [`OLD_TOKENS_MIN`] tokens.
+/// An endpoint's hit rate, with the pool's rate as a prior.
 #[expect(clippy::cast_precision_loss, reason = "a rate needs no more than 52 bits")]
 fn smoothed_hit_rate(
     (predicted, actual): (u64, u64),
@@ -129,7 +154,7 @@ fn smoothed_hit_rate(
 ) -> f64 {
     let in_pool =
         if pool_predicted == 0 { 1.0 } else { pool_actual as f64 / pool_predicted as f64 };
-    (actual as f64 + in_pool * OLD_TOKENS_MIN as f64) / (predicted + OLD_TOKENS_MIN) as f64
+    (actual as f64 + in_pool * PRIOR_TOKENS) / (predicted as f64 + PRIOR_TOKENS)
 }
 
 #[cfg(test)]
@@ -165,16 +190,16 @@ mod tests {
 
     #[test]
     fn misses_of_old_prompts_shrink_the_capacity() {
-        check(3, hits(0, 100), 1000);
-        check(4, hits(0, 100), 850);
-        check(8, hits(40, 100), 722);
+        check(1, hits(0, 100), 1000);
+        check(2, hits(0, 100), 920);
+        check(4, hits(40, 100), 846);
         check(100, hits(0, 100), 50);
         check(5, hits(80, 100), 1000);
     }
 
     #[test]
     fn hits_of_old_prompts_grow_the_capacity() {
-        check(1, hits(100, 100), 1200);
+        check(1, hits(100, 100), 1100);
         check(100, hits(95, 98), 8000);
         assert_eq!(learned(100, hits(100, 100), hits(100, 100), false), 1000, "half empty");
     }
@@ -190,24 +215,86 @@ mod tests {
     fn the_pool_is_the_prior_for_an_endpoint_with_little_evidence() {
         let (nothing, ten) = (CacheHits::default(), hits(100, 100));
         let pool = (0..10).fold(nothing, |all, _| all.plus(ten));
-        assert_eq!(learned(1, nothing, pool, true), 1200);
-        assert_eq!(learned(1, hits(0, 100), pool.plus(hits(0, 100)), true), 850);
+        assert_eq!(learned(1, nothing, pool, true), 1100);
+        assert_eq!(learned(1, hits(0, 100), pool.plus(hits(0, 100)), true), 920);
     }
 
     #[test]
     fn a_new_leader_resumes_from_the_logged_capacity() {
         let mut capacity = LearnedCapacity::default();
-        capacity.resume(2500, 1000);
+        capacity.resume(Some(2500), 1000, true);
         assert_eq!(capacity.scale(1000), 2500);
         capacity.observe(CacheHits::default(), CacheHits::default(), true, clock::now());
-        capacity.resume(1000, 1000);
+        capacity.resume(Some(1000), 1000, true);
         assert_eq!(capacity.scale(1000), 2500);
+    }
+
+    #[test]
+    fn a_learned_factor_survives_a_restart_with_long_tokens() {
+        let mut capacity = LearnedCapacity::default();
+        for (reported, is_settled) in [(1000, false), (1500, false), (1750, true), (1750, true)] {
+            capacity.resume(Some(3500), reported, is_settled);
+            assert_eq!(capacity.scale(reported), 3500);
+        }
+        assert_eq!(capacity.scale(1000), 2000);
+    }
+
+    /// A pool of one endpoint, whose counters are observed once per interval.
+    struct Learner(LearnedCapacity, CacheHits, Instant);
+
+    impl Learner {
+        fn step(&mut self, new: CacheHits) -> f64 {
+            (self.1, self.2) = (self.1.plus(new), self.2 + LEARN_INTERVAL);
+            self.0.observe(self.1, self.1, true, self.2);
+            self.0.factor
+        }
+
+        /// Requests blocks at each percentile of the index's LRU, of which a cache of `truth` times
+        /// the reported size has the younger ones.
+        fn serve(&mut self, truth: f64) -> f64 {
+            let cached = |percent: &u32| f64::from(*percent) / 100.0 * self.0.factor < truth;
+            let [young, old] = [0..50, 50..100].map(|half| 2 * half.filter(cached).count() as u64);
+            self.step(hits(old, young))
+        }
+    }
+
+    #[test]
+    fn any_history_is_corrected_in_five_minutes_and_one_sample_moves_a_tenth_at_most() {
+        for seed in 0..100 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut learner =
+                Learner(LearnedCapacity::default(), CacheHits::default(), clock::now());
+            let history = hits(random.u64(0..=100), random.u64(0..=100));
+            for _ in 0..random.u32(0..100) {
+                learner.step(history);
+            }
+            let truth = 0.5 + 3.5 * random.f64();
+            for _ in 0..60 {
+                learner.serve(truth);
+            }
+            let settled = learner.0.factor;
+            assert!(
+                (0.9..=1.35).contains(&(settled / truth)),
+                "seed {seed}: {settled} for {truth}"
+            );
+            let predicted = 1 << random.u32(0..60);
+            let actual = if random.bool() { predicted } else { 0 };
+            learner.step(CacheHits {
+                predicted,
+                actual,
+                old_predicted: predicted,
+                old_actual: actual,
+            });
+            let moved = learner.step(CacheHits::default()) / settled - 1.0;
+            assert!(moved.abs() < 0.100_001, "seed {seed}: {moved}");
+        }
     }
 
     #[test]
     fn a_cache_of_short_tokens_does_not_shrink_with_each_restart() {
         let mut capacity = LearnedCapacity::default();
-        capacity.resume(380, 1000);
+        capacity.resume(Some(380), 1000, false);
+        capacity.resume(Some(380), 380, true);
         assert_eq!(capacity.scale(380), 380);
     }
 

@@ -202,7 +202,7 @@ fn only_the_new_tokens_of_a_million_token_prompt_are_uncached() {
     let prefixes = prefixes(PrefixSettings::default(), limits);
     // A block then has 64.45 tokens. Rounding that would leave 7,000 of them uncached.
     let text = TextLength { ascii_bytes: 4_000_000, ..TextLength::default() };
-    prefixes.token_lengths.observe("m", text, 1_007_000);
+    prefixes.token_lengths.observe("m", text, 1_007_000, clock::now());
     let [warm, cold] = uncached_in_next_turn(&prefixes, 4_000_000);
     assert!((250..=254).contains(&warm), "{warm} tokens");
     assert!((1_006_000..=1_008_000).contains(&cold), "{cold} tokens");

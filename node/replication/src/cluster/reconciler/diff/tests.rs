@@ -11,17 +11,26 @@ use convoy_serving::fixture::{endpoint, settings, view};
 
 use super::*;
 
-/// The replicated pool, and whether another replica lists all of its endpoints.
+/// The replicated pool, whether another replica lists all of its endpoints, and the bytes per token
+/// if they have been learned.
 #[derive(Default)]
-struct Pool(IndexedEndpoints, bool);
+struct Pool(IndexedEndpoints, bool, Option<f64>);
 
 impl Pool {
     /// Applies the diff to the replicated pool, and returns the changes as text.
     fn reconcile(&mut self, diff: &mut PoolDiff, view: &View, now: Instant) -> Vec<String> {
         let listed_elsewhere = |_| self.1;
-        let sizes = TextSizes::with_block_bytes(settings().block_bytes());
-        let pool =
-            IndexedPool { endpoints: &self.0, sizes, is_full: &|_| true, caps: &BTreeMap::new() };
+        let sizes = TextSizes {
+            block_bytes: settings().block_bytes(),
+            bytes_per_token: self.2.unwrap_or(4.0),
+        };
+        let pool = IndexedPool {
+            endpoints: &self.0,
+            sizes,
+            are_sizes_settled: self.2.is_some(),
+            is_full: &|_| true,
+            caps: &BTreeMap::new(),
+        };
         let changes = diff.find(view, &listed_elsewhere, pool, now);
         changes.into_iter().map(|change| self.apply(change)).collect()
     }
@@ -152,6 +161,26 @@ fn an_engine_that_has_emptied_its_cache_leaves_and_joins_as_the_same_incarnation
         assert_eq!(pool.0, joined);
         assert_eq!(pool.reconcile(&mut PoolDiff::new(settings()), &after(7), now), NOTHING);
     }
+}
+
+#[test]
+fn the_capacity_stays_while_a_restarted_leader_relearns_the_bytes_per_token() {
+    let (mut pool, start) = (Pool::default(), clock::now());
+    let scraped = with_metrics(view(&[&endpoint("a", 0)]), 125, Some(1e9));
+    let mut run = || {
+        let (mut diff, mut changes) = (PoolDiff::new(settings()), Vec::new());
+        for (minute, bytes_per_token) in (0..).zip([None, None, Some(7.0), Some(7.0)]) {
+            pool.2 = bytes_per_token;
+            changes.extend(pool.reconcile(
+                &mut diff,
+                &scraped,
+                start + Duration::from_mins(minute),
+            ));
+        }
+        changes
+    };
+    assert_eq!(run(), ["10.0.0.0:8000 joined 125", "10.0.0.0:8000 holds 218"]);
+    assert_eq!([run(), run()], [NOTHING; 2]);
 }
 
 #[test]
