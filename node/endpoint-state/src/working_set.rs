@@ -28,9 +28,11 @@ mod estimator;
 mod fingerprint;
 mod gossip;
 mod lease;
+mod pool_max;
 mod reuse;
 mod table;
 mod tracker;
+mod traffic;
 
 use std::{
     sync::{
@@ -52,6 +54,7 @@ pub use self::{
 };
 use self::{
     lease::Lease,
+    pool_max::PoolMax,
     reuse::ReuseCounters,
     table::{LeaseTable, Neighbour},
 };
@@ -77,13 +80,15 @@ pub struct WorkingSet {
     /// The cache size that the engine reports, and the effective one; 0 if unknown.
     reported_tokens: AtomicU64,
     capacity_tokens: AtomicU64,
-    /// The lease time, which is the same for the whole pool.
+    /// The lease time of the pool.
     lease_ms: AtomicI64,
     /// Whether the pool's traffic reuses its prompts. If not, a new peer needs no leases.
     is_reused: AtomicBool,
     /// Set when this replica changes a lease, and cleared by gossip.
     has_changes: AtomicBool,
     reuse: ReuseCounters,
+    /// The capacity factor, lease time and reuse over the pools that have this endpoint.
+    pools: [PoolMax; 3],
     /// The origin of all times in milliseconds, which is set on first use.
     epoch: OnceLock<Instant>,
 }
@@ -202,6 +207,17 @@ impl WorkingSet {
             self.table.compare_and_swap(&table, Arc::default());
         }
         self.recount(now);
+    }
+
+    /// Combines the `model` of `pool` with those of the other pools that have this endpoint.
+    fn shared_model(&self, pool: u64, model: &WorkingSetModel, now: Instant) -> WorkingSetModel {
+        let ([capacity_factor, lease, reuse], now_ms) = (&self.pools, self.millis(now));
+        WorkingSetModel {
+            capacity_factor: capacity_factor.offer(pool, model.capacity_factor, now_ms),
+            lease: Duration::from_secs_f64(lease.offer(pool, model.lease.as_secs_f64(), now_ms)),
+            reuse: reuse.offer(pool, model.reuse, now_ms),
+            ..*model
+        }
     }
 
     /// Adds a lease, in place of the earlier turns that it extends. Returns false if the table is full.

@@ -12,25 +12,33 @@
 //! pool also counts as thrashing while its engines queue for KV cache and nothing hits. Admission
 //! then stays limited only if misses follow.
 //!
+//! One hit or miss moves the capacity by a tenth at most, and a few hundred turns around the true
+//! capacity bring it within a fifth of that. `traffic.rs` states the same for the other estimates.
+//! The lease time also has a limit that depends on 1 − reuse, which is more sensitive than reuse.
+//!
 //! All inputs are gossiped counters, so replicas reach the same estimates. One that has just
 //! started [adopts](WorkingSetEstimator::adopt) those of an older peer.
 
 use std::{
     collections::BTreeMap,
     ops::RangeInclusive,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use convoy_proto::replica::WorkingSetEstimates;
 
-use super::{LEASE_MAX, QUEUED_LEASE_MAX, reuse::ReuseCounts, table::LEASES_MAX, whole};
+use super::{
+    LEASE_MAX, QUEUED_LEASE_MAX,
+    reuse::ReuseCounts,
+    table::LEASES_MAX,
+    traffic::{self, reuse},
+    whole,
+};
 use crate::{
     counters::float,
     latency::{ObservedEndpoint, PoolLatency, PrefillWork},
 };
-
-/// The time constant of the reuse and of the pauses.
-const TRAFFIC_DECAY_S: f64 = 300.0;
 
 /// The time constant of the hits and misses, which spans a turn of most agents.
 const MISSES_DECAY_S: f64 = 30.0;
@@ -70,8 +78,8 @@ const CAPACITY_FACTORS: RangeInclusive<f64> = 0.5..=16.0;
 /// The share of the difference by which one contradicting hit or miss corrects the capacity.
 const CAPACITY_GAIN: f64 = 0.3;
 
-/// The most that one hit or miss counts as differing from the capacity, as a ratio.
-const CAPACITY_ERROR_MAX: f64 = 1.5;
+/// The most that one hit or miss counts as differing from the capacity, as a share of that.
+const CAPACITY_ERROR_MAX: f64 = 0.1 / CAPACITY_GAIN;
 
 /// The time constant with which a lowered capacity returns to the reported one. It is also how long
 /// a miss near the capacity confirms that.
@@ -113,6 +121,8 @@ pub struct PickerQueues {
 /// The estimator of one pool. Its owner [updates](Self::update) it several times a second.
 #[derive(Debug)]
 pub struct WorkingSetEstimator {
+    /// Tells this pool from others that share an endpoint.
+    id: u64,
     estimates: WorkingSetEstimates,
     /// The counters of each endpoint at the last update, by slot.
     counted: BTreeMap<u32, ReuseCounts>,
@@ -148,8 +158,14 @@ impl Default for WorkingSetModel {
 
 impl Default for WorkingSetEstimator {
     fn default() -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let estimates = WorkingSetEstimates { capacity_factor: 1.0, ..Default::default() };
-        Self { estimates, counted: BTreeMap::new(), updated_at: None }
+        Self {
+            id: NEXT_ID.fetch_add(1, Relaxed),
+            estimates,
+            counted: BTreeMap::new(),
+            updated_at: None,
+        }
     }
 }
 
@@ -181,14 +197,15 @@ impl WorkingSetEstimator {
             reuse: if estimates.is_reused { reuse(estimates) } else { 0.0 },
             capacity_factor: estimates.capacity_factor,
             capacity_tokens: (capacity > 0.0).then(|| capacity / float(sized().count() as u64)),
-            context_tokens: estimates.own_tokens / estimates.returns.max(f64::MIN_POSITIVE),
+            context_tokens: traffic::context_tokens(estimates),
             is_thrashing,
             limits_admission: estimates.is_reused && estimates.limiting_s > 0.0,
             ..WorkingSetModel::PRIOR
         };
         model.lease = self.lease(&model, latency);
         for endpoint in &endpoints {
-            endpoint.state.working_set.refresh(&model, reported(endpoint), now);
+            let set = &endpoint.state.working_set;
+            set.refresh(&set.shared_model(self.id, &model, now), reported(endpoint), now);
         }
         let tokens = sized().map(|it| it.state.working_set.tokens()).sum();
         WorkingSetModel { fill: float(tokens) / capacity.max(1.0), ..model }
@@ -240,17 +257,8 @@ impl WorkingSetEstimator {
     }
 
     fn observe_traffic(&mut self, new: ReuseCounts, elapsed_s: f64) {
-        let (estimates, weight) = (&mut self.estimates, decay(elapsed_s, TRAFFIC_DECAY_S));
-        for (sum, more) in [
-            (&mut estimates.leased_tokens, float(new.leased_tokens)),
-            (&mut estimates.repeated_tokens, float(new.repeated_tokens)),
-            (&mut estimates.returns, float(new.returns)),
-            (&mut estimates.pause_s, float(new.pause_ms) / 1e3),
-            (&mut estimates.pause_s_squared, float(new.pause_ms_squared) / 1e6),
-            (&mut estimates.own_tokens, float(new.own_tokens)),
-        ] {
-            *sum = *sum * weight + more;
-        }
+        let estimates = &mut self.estimates;
+        traffic::observe(estimates, new, elapsed_s);
         let threshold =
             if estimates.is_reused { REUSE_HYSTERESIS.start() } else { REUSE_HYSTERESIS.end() };
         estimates.is_reused = reuse(estimates) > *threshold;
@@ -321,7 +329,8 @@ impl WorkingSetEstimator {
             [(new.far_hits, new.far_hit_distance), (new.near_misses, new.near_miss_distance)];
         for (count, distance) in samples.into_iter().filter(|&(count, _)| count > 0) {
             let mean = float(distance) / float(count) / 1000.0;
-            let target = mean.clamp(factor / CAPACITY_ERROR_MAX, factor * CAPACITY_ERROR_MAX);
+            let error_max = factor * CAPACITY_ERROR_MAX;
+            let target = mean.clamp(factor - error_max, factor + error_max);
             factor += (1.0 - (1.0 - CAPACITY_GAIN).powf(float(count))) * (target - factor);
         }
         estimates.confirmed_s = if new.confirming_misses > 0 {
@@ -346,7 +355,7 @@ impl WorkingSetEstimator {
         else {
             return LEASE_MAX;
         };
-        let pause_s = estimates.pause_s_squared / estimates.pause_s.max(f64::MIN_POSITIVE);
+        let pause_s = traffic::mean_pause_s(estimates);
         // Pauses include the wait in flow control, and only that makes them so long.
         let lease_max_s =
             (1.25 * pause_s).clamp(LEASE_MAX.as_secs_f64(), QUEUED_LEASE_MAX.as_secs_f64());
@@ -363,10 +372,6 @@ impl WorkingSetEstimator {
         }
         Duration::try_from_secs_f64(lease_s).unwrap_or(LEASE_MAX).max(LEASE_MIN)
     }
-}
-
-fn reuse(estimates: &WorkingSetEstimates) -> f64 {
-    (estimates.repeated_tokens / estimates.leased_tokens.max(1.0)).min(1.0)
 }
 
 /// The weight that an observation has left after `elapsed_s`, under exponential decay.

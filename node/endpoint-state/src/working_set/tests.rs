@@ -2,6 +2,7 @@
 //! share the runs with which both begin.
 
 mod estimates;
+mod outliers;
 mod replicas;
 
 use std::{cell::Cell, collections::BTreeSet, iter::repeat_n};
