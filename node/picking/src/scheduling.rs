@@ -2,6 +2,7 @@
 
 pub mod tie_break;
 
+mod adapter;
 mod candidates;
 mod cost;
 mod eviction;
@@ -11,6 +12,7 @@ mod scheduler;
 mod scratch;
 mod stages;
 
+pub use adapter::record_adapter_use;
 pub use candidates::{Candidates, Subset, candidates};
 pub use cost::{CandidateRequests, RequestCost};
 pub use plugin::{

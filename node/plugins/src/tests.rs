@@ -1,5 +1,6 @@
 //! Unit tests of the plugins, and helpers that build a plugin from its YAML parameters.
 
+mod adapters;
 mod admission;
 mod cost_scorer;
 mod filters;

@@ -59,6 +59,11 @@ impl AdapterLru {
         Some(self.used_at.iter().filter(|other| other.load(Relaxed) > used_at).count())
     }
 
+    /// The number of adapters in the list.
+    pub fn count(&self) -> usize {
+        self.used_at.iter().filter(|used_at| used_at.load(Relaxed) > 0).count()
+    }
+
     fn touch(&self, adapter: AdapterId, is_local: bool) {
         let now = (self.clock.fetch_add(2, Relaxed) + 2) | u64::from(is_local);
         // Use the adapter's own entry, or else the least recently used one.

@@ -9,6 +9,7 @@ use convoy_prefix_index::BlockHash;
 use convoy_proto::hot::HeaderList;
 
 use super::{
+    adapter::AdapterCost,
     cost::{CandidateRequests, RequestCost},
     eviction::Eviction,
 };
@@ -211,14 +212,18 @@ impl<'a> PickContext<'a> {
             new_conversation: self.is_new_conversation.then_some(self.prompt_tokens),
             running_requests: among.mean(),
         };
-        Some(RequestCost {
+        let mut cost = RequestCost {
             eviction_s: eviction.cost_s(
                 &member.endpoint.state.working_set,
                 &self.working_sets,
                 &self.latency,
             ),
             ..RequestCost::at(&member.endpoint, load, work, among, &self.latency, self.now)
-        })
+        };
+        let adapter = AdapterCost::at(member, self.model);
+        cost.wait_s += adapter.wait_s;
+        cost.eviction_s += adapter.eviction_s;
+        Some(cost)
     }
 
     /// The last value of the request header `name`, if it is text.

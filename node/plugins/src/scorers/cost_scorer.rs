@@ -8,7 +8,7 @@
 //! delays later arrivals, and competes for KV cache. `convoy_picking`'s `scheduling/cost.rs`
 //! derives the formula.
 
-use convoy_picking::scheduling::CandidateRequests;
+use convoy_picking::scheduling::{CandidateRequests, record_adapter_use};
 
 use super::normalize::score_lowest;
 use crate::prelude::*;
@@ -36,5 +36,11 @@ impl Scorer for CostScorer {
 
     fn uses_cost(&self) -> bool {
         true
+    }
+
+    fn picked(&self, context: &PickContext<'_>, candidate: Candidate) {
+        if let Some(member) = context.member(candidate) {
+            record_adapter_use(member, context.model);
+        }
     }
 }

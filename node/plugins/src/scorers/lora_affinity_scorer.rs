@@ -13,7 +13,10 @@
 
 use std::collections::BTreeSet;
 
-use convoy_picking::endpoints::{AdapterId, LoraAdapters};
+use convoy_picking::{
+    endpoints::{AdapterId, LoraAdapters},
+    scheduling::record_adapter_use,
+};
 
 use crate::prelude::*;
 
@@ -33,11 +36,8 @@ impl Scorer for LoraAffinityScorer {
     }
 
     fn picked(&self, context: &PickContext<'_>, candidate: Candidate) {
-        let lora = context.load(candidate).and_then(|load| load.lora());
-        if let Some(member) = context.member(candidate)
-            && lora.is_some_and(|lora| is_adapter(context.model, lora))
-        {
-            member.endpoint.state.cache.adapters.record_use(AdapterId::new(context.model));
+        if let Some(member) = context.member(candidate) {
+            record_adapter_use(member, context.model);
         }
     }
 }
@@ -63,8 +63,4 @@ fn is_loaded(lora: &LoraAdapters, context: &PickContext<'_>, candidate: Candidat
         member.endpoint.state.cache.adapters.rank(AdapterId::new(context.model))
     });
     others.is_some_and(|others| others < lora.adapters_max as usize)
-}
-
-fn is_adapter(model: &str, lora: &LoraAdapters) -> bool {
-    !model.is_empty() && model != lora.base_model
 }
