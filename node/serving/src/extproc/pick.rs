@@ -111,7 +111,8 @@ pub(super) fn pick(
     pick.took = clock::now().saturating_duration_since(started_at);
     record.pick = Some(with_outcome(pick, picked.as_ref()));
     let decision = service.config.scheduler.decision(scheduling);
-    let scores = decision.map(|decision| PickScores { decision, context: &steps.context });
+    let context = &PickContext { model: record.target_model(), ..steps.context };
+    let scores = decision.map(|decision| PickScores { decision, context });
     let endpoint = picked.as_ref().ok().map(|picked| &*picked.endpoint);
     reporter.on_pick(record, endpoint, Some(scheduling), scores);
     Ok(picked?)
