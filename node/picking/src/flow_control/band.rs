@@ -162,7 +162,9 @@ impl Band {
             Fairness::MostTurns(_) => 0.0,
             Fairness::LeastServed { .. } => {
                 let tokens = u32::try_from(request.response_tokens).unwrap_or(u32::MAX);
+                let escape_bytes = u32::try_from(request.escape_bytes).unwrap_or(u32::MAX);
                 (f64::from(tokens) - OUTPUT_TOKENS) * OUTPUT_TOKEN_COST
+                    - f64::from(escape_bytes) / BYTES_PER_TOKEN
             }
         };
         let uncounted = request.uncounted_bytes.map(|bytes| self.cost(bytes, now));

@@ -70,4 +70,6 @@ pub struct FinishedRequest {
     pub response_tokens: u64,
     /// The bytes of a request that did not wait, so that it was not counted before.
     pub uncounted_bytes: Option<u64>,
+    /// The bytes of the request that only escape its text, and are refunded.
+    pub escape_bytes: u64,
 }

@@ -351,6 +351,7 @@ impl Exchange {
         // A request that comes from the queue has already been parsed, charged and admitted.
         if record.queued.is_none() && record.held.is_none() {
             request.finish_parsing(protocol.buffered(), record).map_err(NoPick::Rejected)?;
+            record.escape_bytes = request.scanned().map_or(0, |it| it.prompts.escape_bytes());
             if let Some(reason) = request.scanned().and_then(|scanned| scanned.unparsed) {
                 context.reporter.on_unparsed(reason, request.path(), record);
             }

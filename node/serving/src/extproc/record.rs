@@ -48,6 +48,8 @@ pub(super) struct RequestRecord {
     pub(super) held: Option<HeldStats>,
     /// Body bytes received so far, or the new length after a rewrite.
     pub(super) request_bytes: u64,
+    /// Those of them by which `\u` escapes make the prompt longer than its text.
+    pub(super) escape_bytes: u64,
     pub(super) pick: Option<PickRecord>,
     pub(super) rejection: Option<Rejection>,
     pub(super) response: ResponseRecord,
@@ -114,6 +116,7 @@ impl RequestRecord {
             queued_behind: None,
             held: None,
             request_bytes: 0,
+            escape_bytes: 0,
             pick: None,
             rejection: None,
             response: ResponseRecord { weight: 1, ..ResponseRecord::default() },

@@ -23,7 +23,8 @@ fn a_tenant_with_long_responses_comes_after_one_with_short_ones() {
     for (tenant, tokens) in [("long", 5000), ("short", 50)] {
         push(&mut queue, tenant, start);
         next(&mut queue, start);
-        let request = FinishedRequest { response_tokens: tokens, uncounted_bytes: None };
+        let request =
+            FinishedRequest { response_tokens: tokens, uncounted_bytes: None, escape_bytes: 0 };
         queue.request_finished(&key(tenant), request, start);
     }
     let long = push(&mut queue, "long", start);
@@ -76,7 +77,11 @@ fn requests_that_did_not_wait_count_as_well() {
         let start = clock::now();
         let mut queue = queue(fairness, start);
         for _ in 0..3 {
-            let request = FinishedRequest { response_tokens: 0, uncounted_bytes: Some(4000) };
+            let request = FinishedRequest {
+                response_tokens: 0,
+                uncounted_bytes: Some(12_000),
+                escape_bytes: 8000,
+            };
             queue.request_finished(&key("known"), request, start);
         }
         let new = push(&mut queue, "new", start);

@@ -176,7 +176,8 @@ impl Exchange {
         let response_tokens =
             record.response.usage.completion_tokens.unwrap_or(record.response.chunks);
         let uncounted_bytes = record.queued_behind.is_none().then_some(record.request_bytes);
-        let served = FinishedRequest { response_tokens, uncounted_bytes };
+        let served =
+            FinishedRequest { response_tokens, uncounted_bytes, escape_bytes: record.escape_bytes };
         queue.record_service(record.priority, record.fairness_id(), served);
     }
 
