@@ -53,7 +53,7 @@ impl Turn {
 
 fn update(estimator: &mut WorkingSetEstimator, endpoint: &Endpoint) -> WorkingSetModel {
     let (cache_blocks, cache_block_tokens) = (Some(REPORTED_TOKENS), Some(1));
-    let sample = Sample::new(Load { cache_blocks, cache_block_tokens, ..Load::default() }, now());
+    let sample = Sample::new(Load { cache_block_tokens, cache_blocks, ..Load::default() }, now());
     let observed =
         ObservedEndpoint { slot: 0, ready: true, state: &endpoint.0, sample: Some(&sample) };
     estimator.update([observed], &PoolLatency::PRIOR, PickerQueues::default(), now())

@@ -191,6 +191,7 @@ impl EndpointObservation {
         if observed.may_be(known) && !restarted {
             return None;
         }
+        self.learned.engine_restarted();
         let named = observed.incarnation().filter(|&incarnation| incarnation != known);
         let incarnation = named.unwrap_or(Incarnation(known.0.wrapping_add(1)));
         let endpoint = Endpoint::new(member.endpoint.key.address, incarnation);

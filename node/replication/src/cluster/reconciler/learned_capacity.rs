@@ -84,7 +84,7 @@ impl LearnedCapacity {
     /// a restarted replica must learn again. Until then the logged capacity stays in effect.
     pub(super) fn resume(&mut self, logged: Option<u32>, reported: u32, is_settled: bool) {
         if !std::mem::replace(&mut self.is_resumed, true) {
-            self.inherited = logged.unwrap_or(0);
+            self.inherited = logged.filter(|&logged| logged > reported).unwrap_or(0);
         }
         if is_settled {
             let factor =
@@ -93,6 +93,11 @@ impl LearnedCapacity {
                 self.factor = (self.factor * factor).min(FACTOR_MAX);
             }
         }
+    }
+
+    /// Drops an inherited capacity, because a restarted engine may have another size.
+    pub(super) fn engine_restarted(&mut self) {
+        self.inherited = 0;
     }
 
     /// Updates the factor from the cumulative hit counters of the endpoint and of the pool. It
@@ -237,6 +242,18 @@ mod tests {
             assert_eq!(capacity.scale(reported), 3500);
         }
         assert_eq!(capacity.scale(1000), 2000);
+    }
+
+    #[test]
+    fn a_capacity_that_was_never_learned_or_is_outdated_is_not_inherited() {
+        let mut capacity = LearnedCapacity::default();
+        capacity.resume(Some(1000), 1000, false);
+        capacity.resume(Some(1000), 500, true);
+        assert_eq!(capacity.scale(500), 500, "tokens turn out to have two bytes");
+        let mut capacity = LearnedCapacity::default();
+        capacity.resume(Some(1750), 1000, false);
+        capacity.engine_restarted();
+        assert_eq!(capacity.scale(300), 300);
     }
 
     /// A pool of one endpoint, whose counters are observed once per interval.
