@@ -19,7 +19,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     fmt::Error,
     net::SocketAddr,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use convoy_picking::endpoints::{ResponseStat, View};
@@ -80,7 +80,12 @@ pub(crate) struct OutlierDetector {
 impl OutlierDetector {
     /// Records the cumulative counters of the endpoints in `view` and of `gateway_errors`, and
     /// returns this replica's window.
-    pub(crate) fn record(&mut self, view: &View, gateway_errors: Counters) -> TrafficWindow {
+    pub(crate) fn record(
+        &mut self,
+        view: &View,
+        gateway_errors: Counters,
+        now: Instant,
+    ) -> TrafficWindow {
         let mut added = TrafficWindow {
             gateways: gateway_errors.minus(&self.gateway_errors),
             ..TrafficWindow::default()
@@ -99,7 +104,7 @@ impl OutlierDetector {
                     round.endpoints.remove(&address);
                 }
             }
-            added.endpoints.insert(address, history.record(member));
+            added.endpoints.insert(address, history.record(member, now));
             self.endpoints.insert(address, history);
         }
         added.endpoints.retain(|_, counters| counters.0.iter().any(|sum| *sum > 0));
@@ -213,7 +218,10 @@ impl Baseline {
     /// over the window's endpoints.
     fn evaluate(&mut self, window: &TrafficWindow, pool: &Counters) -> Vec<Finding> {
         let picker_rejected = window.gateways.gateway_errors(GatewayError::Rejected);
-        let errors = pool.errors() + picker_rejected;
+        // Picks back off from a full engine, which is a problem only if all are full.
+        let is_pool_full = window.endpoints.values().all(|counters| counters.full() > 0);
+        let backed_off = if is_pool_full { 0 } else { pool.full() };
+        let errors = pool.errors().saturating_sub(backed_off) + picker_rejected;
         let requests = errors.max(pool.get(ResponseStat::Sent) + picker_rejected);
         let mut found = Vec::from_iter(ignored_picks(window, pool));
         for (error, kind, message) in GATEWAY_ERRORS {

@@ -21,7 +21,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use convoy_discovery::{SourceMetrics, ejection_reason};
 use convoy_picking::{
-    endpoints::{BreakerState, Member},
+    endpoints::Member,
     flow_control::{DemandKey, TenantDemand},
 };
 use convoy_proto::admin::{
@@ -336,9 +336,11 @@ impl Reporter {
             ejected,
             traffic: traffic.endpoints.get(&address).copied().unwrap_or_default(),
             finding: finding.map(|finding| finding.kind.id.to_owned()),
-            failures: match member.endpoint.state.breaker.state() {
-                BreakerState::Open(failures) => failures,
-                BreakerState::Closed | BreakerState::Unreachable => 0,
+            failures: member.endpoint.state.failure_streak(now),
+            avoided: if member.endpoint.state.stall.is_stalled() {
+                Some("has requests, but shows no sign of life".to_owned())
+            } else {
+                member.endpoint.state.scoped.summary(now).map(|avoidance| avoidance.to_string())
             },
         }
     }

@@ -126,7 +126,8 @@ fn evaluate(
         let view = if is_compared { pool.service.view.load_full() } else { Arc::default() };
         let key = name.map(str::to_owned);
         let (mut detector, mut overload) = before.remove(&key).unwrap_or_default();
-        let own = detector.record(&view, Counters(pool.service.streams.gateway_errors().collect()));
+        let gateway_errors = Counters(pool.service.streams.gateway_errors().collect());
+        let own = detector.record(&view, gateway_errors, clock::now());
         let others = replicas.iter().filter_map(|replica| Some(&replica.pool(name)?.window));
         let mut analysis =
             detector.evaluate(&view, &TrafficWindow::sum(others.chain([&own])), may_pile_up(pool));

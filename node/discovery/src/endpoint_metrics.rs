@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use convoy_picking::endpoints::{BreakerState, Member};
+use convoy_picking::endpoints::{BreakerState, Cause, Member};
 use convoy_proto::admin::EjectionReason;
 use convoy_runtime::clock;
 use convoy_serving::published::PublishedView;
@@ -56,7 +56,19 @@ impl Collector for EjectionMetrics {
             let labels = [("reason", reason.name())];
             ConstGauge::new(count).encode(family.encode_family(&labels)?)?;
         }
-        let help = "Requests of this replica that an endpoint failed.";
+        let help = "Endpoints that some requests avoid, by how similar requests have failed there.";
+        let name = "convoy_endpoints_avoided";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        let avoided = view.members.iter().filter_map(|it| it.endpoint.state.scoped.summary(now));
+        let causes: Vec<_> = avoided.map(|avoidance| avoidance.cause).collect();
+        // Abandoned requests divert only their own conversations.
+        for cause in Cause::ALL.into_iter().filter(|&cause| cause != Cause::Abandoned) {
+            let count = causes.iter().filter(|&&other| other == cause).count();
+            let labels = [("reason", cause.name())];
+            ConstGauge::new(i64::try_from(count).unwrap_or(i64::MAX))
+                .encode(family.encode_family(&labels)?)?;
+        }
+        let help = "Requests of this replica whose failure was attributed to the endpoint.";
         let name = "convoy_endpoint_failures";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for member in &view.members {

@@ -10,6 +10,9 @@
 //!     the metrics port refuses connections
 //! ```
 //!
+//! A failure is one that is [attributed](crate::attribution) to the endpoint as a whole. An endpoint
+//! that [hangs](crate::stall) goes to `Open(10)` at once, because each probe may take long to fail.
+//!
 //! When the backoff has passed, the breaker is half-open: it allows one probe request, and sending
 //! it restarts the backoff. A success that leads to `Open(1)` allows the next probe at once, so two
 //! successes close any breaker. (`Unreachable` ignores successes early in its backoff, because they
@@ -32,6 +35,7 @@ use std::{
 };
 
 use self::state_machine::Circuit;
+pub(crate) use self::state_machine::jittered;
 pub use self::state_machine::{BreakerEvent, BreakerState, FAILURES_MAX};
 use crate::{
     EndpointState,
@@ -68,6 +72,7 @@ counter_set! {
         probes,
         /// How often the metrics port started to refuse connections.
         unreachable,
+        stalls,
     }
 }
 
@@ -77,6 +82,8 @@ wire_row! {
         successes: successes,
         probes: probes,
         unreachable: unreachable,
+    } optional {
+        stalls: stalls,
     }
 }
 
@@ -89,6 +96,7 @@ impl CircuitBreaker {
             BreakerEvent::RequestSent if self.is_closed() => return,
             BreakerEvent::RequestSent => &self.counts.probes,
             BreakerEvent::ScrapeRefused => &self.counts.unreachable,
+            BreakerEvent::Stalled => &self.counts.stalls,
             BreakerEvent::ScrapeSucceeded => return self.transition(event, now, jitter),
         };
         // The transition comes first, so that a reader of the count also sees the new state.
@@ -133,6 +141,7 @@ impl CircuitBreaker {
             (BreakerEvent::Success, counts.successes),
             (BreakerEvent::RequestSent, counts.probes),
             (BreakerEvent::Failure, counts.failures),
+            (BreakerEvent::Stalled, counts.stalls),
             (BreakerEvent::ScrapeRefused, counts.unreachable),
         ];
         for (event, count) in events {
@@ -145,8 +154,8 @@ impl CircuitBreaker {
 
     fn transition(&self, event: BreakerEvent, now: Instant, jitter: u8) {
         // Fast path: a success at a healthy endpoint.
-        if !matches!(event, BreakerEvent::Failure | BreakerEvent::ScrapeRefused) && self.is_closed()
-        {
+        let opens = [BreakerEvent::Failure, BreakerEvent::Stalled, BreakerEvent::ScrapeRefused];
+        if !opens.contains(&event) && self.is_closed() {
             return;
         }
         let now = self.since_epoch(now);
@@ -198,7 +207,7 @@ impl Gossiped for BreakerGossip {
         } else {
             2
         };
-        if has_owed_success || new.failures + new.probes + new.unreachable > 0 {
+        if has_owed_success || new.failures + new.probes + new.unreachable + new.stalls > 0 {
             PendingChanges::Urgent
         } else {
             PendingChanges::None

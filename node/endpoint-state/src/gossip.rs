@@ -40,6 +40,7 @@ pub use crate::load::wire::{
 };
 use crate::{
     EndpointState,
+    attribution::AttributionGossip,
     cache::{CacheGossip, LoraGossip},
     circuit_breaker::BreakerGossip,
     gossiped::{Gossiped, WireRow as _},
@@ -158,6 +159,7 @@ gossiped! {
     requests { load: LoadGossip, latency: LatencyGossip }
     cache { cache: CacheGossip }
     breaker { breaker: BreakerGossip }
+    attribution { attribution: AttributionGossip }
     lora { lora: LoraGossip }
     reuse { reuse: ReuseGossip }
 }

@@ -12,10 +12,12 @@
 //! | start and end | [`LoadCounters::request_started`], `response_started`, `request_finished` |
 //! | the timing of tokens | [`latency::RequestTracker`] |
 //! | the prompt's use of the KV cache | [`working_set::LeaseTracker`] |
-//! | success or failure | [`CircuitBreaker::record`] |
+//! | success or failure | [`EndpointState::record_success`], `record_failure`, `record_elsewhere` |
+//! | signs of life | [`StallDetector::on_output`], [`EndpointState::check_progress`] |
 //! | cached tokens in the usage | [`CacheStats::record_hits`] |
 //! | totals for operators | [`ResponseStats::add`] |
 
+pub mod attribution;
 pub mod cache;
 pub mod circuit_breaker;
 mod counters;
@@ -25,11 +27,13 @@ pub mod hash;
 pub mod latency;
 pub mod load;
 pub mod responses;
+pub mod stall;
 pub mod working_set;
 
 use self::{
-    cache::CacheStats, circuit_breaker::CircuitBreaker, latency::LatencyModel, load::LoadCounters,
-    responses::ResponseStats, working_set::WorkingSet,
+    attribution::ScopedBreakers, cache::CacheStats, circuit_breaker::CircuitBreaker,
+    latency::LatencyModel, load::LoadCounters, responses::ResponseStats, stall::StallDetector,
+    working_set::WorkingSet,
 };
 
 /// The state of one incarnation of an endpoint. It is shared through an `Arc`, so it survives a
@@ -38,6 +42,8 @@ use self::{
 pub struct EndpointState {
     pub load: LoadCounters,
     pub breaker: CircuitBreaker,
+    pub scoped: ScopedBreakers,
+    pub stall: StallDetector,
     pub latency: LatencyModel,
     pub cache: CacheStats,
     pub working_set: WorkingSet,

@@ -15,7 +15,7 @@ const FIRST_BUCKET_US: u64 = 125_000;
 /// One monotonic counter for each [`ResponseStat`].
 #[derive(Debug, Default)]
 #[repr(align(64))]
-pub struct ResponseStats([AtomicU64; ResponseStat::TtftHistogram as usize + TTFT_BUCKETS]);
+pub struct ResponseStats([AtomicU64; ResponseStat::TooManyRequests as usize + 1]);
 
 /// The counters of [`ResponseStats`]. Replicas exchange them by position, so the order is fixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +48,9 @@ pub enum ResponseStat {
     Substituted,
     /// The first of [`TTFT_BUCKETS`] buckets: 125 to 250 ms, 250 to 500 ms, and so on.
     TtftHistogram,
+    /// The failed responses, and the rejected ones, by which an engine says that it is full.
+    Unavailable = 14 + TTFT_BUCKETS.cast_signed(),
+    TooManyRequests,
 }
 
 impl ResponseStats {

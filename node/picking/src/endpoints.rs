@@ -13,6 +13,7 @@ mod view;
 
 pub use convoy_endpoint_state::{
     EndpointState,
+    attribution::{Attempt, Avoidance, Cause, Scope, Signature},
     cache::{AdapterId, CacheHits},
     circuit_breaker::{BreakerEvent, BreakerState},
     latency::{LatencyEstimator, PoolLatency, PrefillEstimate, PrefillWork, RequestTracker},

@@ -27,6 +27,7 @@ mod request_trace;
 mod response_observer;
 mod service;
 mod sessions;
+mod signature;
 mod thread_context;
 
 pub use calling_gateway::CallingGateway;

@@ -229,6 +229,9 @@ pub struct EndpointStatus {
     /// Why the endpoint gets few or no requests although it is ready.
     #[serde(rename = "set_aside", default)]
     pub ejected: Option<EjectionReason>,
+    /// Which requests avoid the endpoint and why, as a sentence without its subject.
+    #[serde(default)]
+    pub avoided: Option<String>,
     /// Consecutive failed requests over all replicas, capped at 10.
     #[serde(default)]
     pub failures: u8,

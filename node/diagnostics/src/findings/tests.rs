@@ -26,6 +26,7 @@ fn endpoint(number: u8) -> EndpointStatus {
         capacity_tokens: None,
         in_flight: 0,
         ejected: None,
+        avoided: None,
         failures: 0,
         traffic: <_>::default(),
         finding: None,

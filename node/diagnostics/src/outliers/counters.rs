@@ -40,6 +40,20 @@ impl Counters {
         self.get(ResponseStat::Failed) + self.get(ResponseStat::Rejected)
     }
 
+    /// The 5xx and the 4xx responses, without those by which an engine says that it is full.
+    pub(super) fn faults(&self) -> (u64, u64) {
+        (
+            self.get(ResponseStat::Failed).saturating_sub(self.get(ResponseStat::Unavailable)),
+            self.get(ResponseStat::Rejected)
+                .saturating_sub(self.get(ResponseStat::TooManyRequests)),
+        )
+    }
+
+    /// The errors by which an engine says that it is full.
+    pub(super) fn full(&self) -> u64 {
+        self.get(ResponseStat::Unavailable) + self.get(ResponseStat::TooManyRequests)
+    }
+
     /// Observed responses, successful or not.
     pub(super) fn responses(&self) -> u64 {
         self.get(ResponseStat::Started) + self.errors()

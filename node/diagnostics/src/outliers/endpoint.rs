@@ -6,11 +6,13 @@
 //! 5xx, `Rejected` 4xx, `Abandoned` ended without a response, `Bypassed` picked for this endpoint
 //! but sent elsewhere by the gateway, and `Substituted` the reverse.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use convoy_picking::endpoints::{
-    BreakerState, Load, Member, PoolEndpoint, ResponseStat, TTFT_BUCKETS,
+    Avoidance, BreakerState, Cause, Load, Member, PoolEndpoint, ResponseStat, TTFT_BUCKETS,
 };
+
+use convoy_runtime::clock;
 
 use super::{
     Counters,
@@ -20,6 +22,12 @@ use crate::findings::{Finding, FindingKind, kinds};
 
 /// A condition is reported once it has held for this many consecutive rounds.
 const SUSTAINED_ROUNDS: u32 = 3;
+
+/// Picks leave an endpoint that hangs at once. It is reported if that lasts into a second round.
+const STALLED_ROUNDS: u32 = 2;
+
+/// An engine is not full, but broken, if it has no requests and still accepts none for this long.
+const UNAVAILABLE_ROUNDS: u32 = 6;
 
 /// A restart is reported for a minute.
 const RESTART_ROUNDS: u32 = 15;
@@ -57,11 +65,15 @@ const PILE_RUNNING_MIN: u32 = 16;
 pub(super) struct EndpointHistory {
     endpoint: Arc<PoolEndpoint>,
     cumulative: Counters,
-    /// The scraped values that change while an engine works: KV cache usage and its token counter.
-    progress: Option<[Option<f64>; 2]>,
-    /// Consecutive rounds in which the endpoint was stalled, had a full cache, or had requests
-    /// piled up.
+    was_scraped: bool,
+    /// What the circuit breakers have proven against the endpoint, and its consecutive failures
+    /// if it is ejected.
+    proven: Option<Avoidance>,
+    failure_streak: u8,
+    /// Consecutive rounds in which the endpoint was stalled, accepted nothing although it was idle,
+    /// had a full cache, or had requests piled up.
     stalled_rounds: u32,
+    unavailable_rounds: u32,
     full_rounds: u32,
     piled_rounds: u32,
     /// Rounds left for which a restart, or an earlier finding, is still reported.
@@ -84,7 +96,10 @@ impl EndpointHistory {
         Self {
             endpoint: Arc::clone(&member.endpoint),
             cumulative: Counters::default(),
-            progress: None,
+            was_scraped: false,
+            proven: None,
+            failure_streak: 0,
+            unavailable_rounds: 0,
             stalled_rounds: 0,
             full_rounds: 0,
             piled_rounds: 0,
@@ -102,8 +117,7 @@ impl EndpointHistory {
         // stays the same.
         let PoolEndpoint { key, incarnation, .. } = &*member.endpoint;
         let is_new_incarnation = incarnation.is_some() && *incarnation != self.endpoint.incarnation;
-        let has_restarted =
-            is_new_incarnation && *key == self.endpoint.key && self.progress.is_some();
+        let has_restarted = is_new_incarnation && *key == self.endpoint.key && self.was_scraped;
         *self = Self {
             restart_rounds: if has_restarted { RESTART_ROUNDS } else { 0 },
             ..Self::new(member)
@@ -112,24 +126,19 @@ impl EndpointHistory {
     }
 
     /// Returns the increments of this replica's counters since the last round.
-    pub(super) fn record(&mut self, member: &Member) -> Counters {
+    pub(super) fn record(&mut self, member: &Member, now: Instant) -> Counters {
         let state = &member.endpoint.state;
         let cumulative = Counters::for_endpoint(state);
         let added = cumulative.minus(&self.cumulative);
-        let progress = load(member).map(|load| [load.kv_used_ratio, load.lifetime_tokens]);
-        // If the gateway sends no responses to the picker, every request looks abandoned.
-        let is_abandoned = added.get(ResponseStat::Abandoned) > 0 && cumulative.responses() > 0;
-        let has_requests = state.load.in_flight().requests > 0 || is_abandoned;
-        // A non-streaming response may take minutes, but the engine's metrics show progress
-        // meanwhile.
-        let is_unchanged =
-            progress.is_some_and(|values| values != [None; 2]) && progress == self.progress;
-        let is_silent = added.responses()
-            + added.get(ResponseStat::OutputTokens)
-            + added.get(ResponseStat::Bypassed)
-            == 0;
-        update_streak(&mut self.stalled_rounds, has_requests && is_silent && is_unchanged);
-        (self.cumulative, self.progress) = (cumulative, progress);
+        // Each scrape checks this, too, but a hung engine may stop serving `/metrics`.
+        if let Some(load) = load(member) {
+            state.check_progress(load, now);
+        }
+        update_streak(&mut self.stalled_rounds, state.stall.is_stalled());
+        self.proven = state.scoped.summary(now).filter(|avoidance| avoidance.is_proven);
+        let is_open = matches!(state.breaker.state(), BreakerState::Open(_));
+        self.failure_streak = if is_open { state.failure_streak(now) } else { 0 };
+        (self.cumulative, self.was_scraped) = (cumulative, load(member).is_some());
         added
     }
 
@@ -147,7 +156,14 @@ impl EndpointHistory {
         let overloaded = self.overloaded(member, peers.has_idle);
         // Queueing already explains slowness, so an overloaded endpoint is not also called slow.
         let slow = || if overloaded.is_none() { slow(member, own, &peers.counters) } else { None };
-        let found = self.hanging().or_else(|| failing(member, own, &peers.counters)).or_else(slow);
+        let unavailable = self.unavailable(member, own);
+        let failing = || failing(self.failure_streak, own, &peers.counters);
+        let found = self
+            .hanging()
+            .or_else(failing)
+            .or_else(|| self.proven_fault())
+            .or(unavailable)
+            .or_else(slow);
         let has_recovered = own.get(ResponseStat::Started) >= RECOVERY_RESPONSES;
         let earlier = if has_recovered { None } else { self.lingering.take() };
         let earlier = earlier.and_then(|(finding, left)| Some((finding, left.checked_sub(1)?)));
@@ -161,8 +177,34 @@ impl EndpointHistory {
 
     fn hanging(&self) -> Diagnosis {
         let message = "hangs: it has requests, but sends no responses and makes no progress";
-        (self.stalled_rounds >= SUSTAINED_ROUNDS)
+        let is_silent =
+            self.failure_streak > 0 && self.proven.is_some_and(|it| it.cause == Cause::Silent);
+        (self.stalled_rounds >= STALLED_ROUNDS || is_silent)
             .then(|| (&kinds::ENDPOINT_HANGS, message.to_owned()))
+    }
+
+    /// The breakers leave an endpoint too few requests for the outlier test, so their proof counts.
+    fn proven_fault(&self) -> Diagnosis {
+        let proven = self.proven?;
+        match proven.cause {
+            Cause::NotFound => Some((
+                &kinds::ENDPOINT_REJECTS,
+                format!("seems to serve another model: it {proven}"),
+            )),
+            Cause::Rejected => Some((&kinds::ENDPOINT_REJECTS, proven.to_string())),
+            Cause::Error | Cause::Silent => Some((&kinds::ENDPOINTS_FAILING, proven.to_string())),
+            Cause::Full | Cause::Abandoned => None,
+        }
+    }
+
+    /// A gateway also returns 503 for an endpoint that it cannot reach.
+    fn unavailable(&mut self, member: &Member, own: &Counters) -> Diagnosis {
+        let is_busy = load(member).is_some_and(|load| load.running_requests.unwrap_or(0) > 0);
+        let accepts_none = own.full() > 0 && own.get(ResponseStat::Started) == 0;
+        update_streak(&mut self.unavailable_rounds, accepts_none && !is_busy);
+        let message = "returns only 429 or 503, although it runs no requests";
+        (self.unavailable_rounds >= UNAVAILABLE_ROUNDS)
+            .then(|| (&kinds::ENDPOINTS_FAILING, message.to_owned()))
     }
 
     fn overloaded(&mut self, member: &Member, has_idle_peer: bool) -> Diagnosis {
@@ -185,24 +227,21 @@ impl EndpointHistory {
     }
 }
 
-fn failing(member: &Member, own: &Counters, peers: &Counters) -> Diagnosis {
-    let has_failure_streak = match member.endpoint.state.breaker.state() {
-        BreakerState::Open(failures) => u64::from(failures) >= CASES_MIN,
-        BreakerState::Closed | BreakerState::Unreachable => false,
-    };
-    let all = own.responses();
-    let stands_out =
-        |sum| is_outlier(own.get(sum), all, smoothed_rate(peers.get(sum), peers.responses()));
-    let [failed, rejected, bypassed] =
-        [ResponseStat::Failed, ResponseStat::Rejected, ResponseStat::Bypassed]
-            .map(|sum| own.get(sum));
+fn failing(failure_streak: u8, own: &Counters, peers: &Counters) -> Diagnosis {
+    let has_failure_streak = u64::from(failure_streak) >= CASES_MIN;
+    let (all, bypassed) = (own.responses(), own.get(ResponseStat::Bypassed));
+    let ((failed, rejected), (others_failed, others_rejected)) = (own.faults(), peers.faults());
+    let stands_out = |own, others| is_outlier(own, all, smoothed_rate(others, peers.responses()));
+    // If no endpoint serves anything, there is nothing to compare with.
+    let all_fail = failed >= CASES_MIN
+        && own.get(ResponseStat::Started) + peers.get(ResponseStat::Started) == 0;
     // If the gateway sends it requests that were picked for other endpoints, it is reachable.
     if has_failure_streak && bypassed > failed && own.get(ResponseStat::Substituted) == 0 {
         let message = "is not reached by the gateway, which sends its requests to other endpoints";
         return Some((&kinds::ENDPOINT_UNREACHED, message.to_owned()));
     }
-    if (has_failure_streak && failed > 0) || stands_out(ResponseStat::Failed) {
-        let (others, total) = (peers.get(ResponseStat::Failed), peers.responses());
+    if (has_failure_streak && failed > 0) || all_fail || stands_out(failed, others_failed) {
+        let (others, total) = (others_failed, peers.responses());
         let message = format!(
             "is failing requests: {failed} of its last {all}, the others {others} of {total}"
         );
@@ -217,7 +256,7 @@ fn failing(member: &Member, own: &Counters, peers: &Counters) -> Diagnosis {
         return Some((&kinds::ENDPOINTS_FAILING, message.to_owned()));
     }
     // Require a majority, since one client's invalid requests may all go to the same endpoint.
-    (2 * rejected > all && stands_out(ResponseStat::Rejected)).then(|| {
+    (2 * rejected > all && stands_out(rejected, others_rejected)).then(|| {
         let message = match own.get(ResponseStat::NotFound) {
             missing if 2 * missing > rejected => format!(
                 "seems to serve another model: it rejects {missing} of {all} requests with 404"
@@ -277,7 +316,8 @@ pub(super) fn is_idle(member: &Member) -> bool {
             && load.waiting_requests == Some(0)
             && matches!(load.running_requests, Some(0 | 1))
     };
-    let is_healthy = member.endpoint.state.breaker.state() == BreakerState::Closed;
+    let state = &member.endpoint.state;
+    let is_healthy = state.breaker.is_closed() && state.scoped.summary(clock::now()).is_none();
     member.ready && is_healthy && load(member).is_some_and(is_unloaded)
 }
 

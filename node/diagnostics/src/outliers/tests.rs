@@ -19,12 +19,18 @@ struct TestPool {
     view: View,
     detector: OutlierDetector,
     gateway_errors: [u64; 6],
+    now: Instant,
 }
 
 impl TestPool {
     fn new() -> Self {
         let view = view(&[&endpoint("a", 1), &endpoint("b", 2), &endpoint("c", 3)]);
-        let mut pool = Self { view, detector: OutlierDetector::default(), gateway_errors: [0; 6] };
+        let mut pool = Self {
+            view,
+            detector: OutlierDetector::default(),
+            gateway_errors: [0; 6],
+            now: clock::now(),
+        };
         for at in 0..3 {
             pool.set_load(at, 0, 0.1);
         }
@@ -66,7 +72,9 @@ impl TestPool {
 
     /// Runs one round, and returns the ids of its findings.
     fn round(&mut self) -> String {
-        let window = self.detector.record(&self.view, Counters(self.gateway_errors.into()));
+        self.now += ROUND_INTERVAL;
+        let window =
+            self.detector.record(&self.view, Counters(self.gateway_errors.into()), self.now);
         let found = self.detector.evaluate(&self.view, &window, true);
         let all = found.endpoint_findings.values().chain(&found.pool_findings);
         all.map(|finding| finding.kind.id).collect::<Vec<_>>().join(" ")
@@ -100,7 +108,10 @@ fn each_endpoint_problem_is_found_within_one_window() {
     });
     check("endpoint-unreached", |pool| pool.fail(0, ResponseStat::Bypassed));
     check("endpoint-rejects errors-risen", |pool| pool.sent(0, 20).add(ResponseStat::Rejected, 20));
-    check("endpoint-hangs", |pool| pool.at(0).load.request_started(1, 100));
+    check("endpoint-hangs", |pool| {
+        pool.at(0).load.request_started(1, 100);
+        pool.at(0).stall.expect(Duration::ZERO, true);
+    });
     check("cache-full", |pool| pool.set_load(0, 0, 0.99));
     check("requests-piled", |pool| pool.set_load(0, 9, 0.5));
     check("endpoint-slow", |pool| {
@@ -111,6 +122,22 @@ fn each_endpoint_problem_is_found_within_one_window() {
         pool.respond(0, 1, 50);
         pool.at(0).latency.record_decode(50, Duration::from_secs(20));
     });
+}
+
+#[test]
+fn a_full_engine_is_reported_only_if_it_stays_idle() {
+    for (running, expected) in [(8, ""), (0, "endpoints-failing")] {
+        let mut pool = TestPool::new();
+        pool.set_load(0, running, 0.5);
+        pool.set_load(1, 2, 0.5);
+        pool.set_load(2, 2, 0.5);
+        let reject = |pool: &mut TestPool| {
+            pool.sent(0, 20).add(ResponseStat::Failed, 20);
+            pool.at(0).responses.add(ResponseStat::Unavailable, 20);
+        };
+        assert_eq!(pool.after(WINDOW_ROUNDS, reject), "");
+        assert_eq!(pool.after(10, reject), expected);
+    }
 }
 
 #[test]
@@ -228,7 +255,7 @@ fn an_hour_of_random_errors_and_latencies_raises_no_finding() {
 #[test]
 fn counters_from_a_peer_cannot_overflow() {
     let mut pool = TestPool::new();
-    let mut window = pool.detector.record(&pool.view, Counters::default());
+    let mut window = pool.detector.record(&pool.view, Counters::default(), pool.now);
     for sums in window.endpoints.values_mut().chain([&mut window.gateways]) {
         sums.0 = vec![u64::MAX; 40];
     }

@@ -90,13 +90,19 @@ fn report(
             None,
             format!("a half-open probe of an endpoint that failed recently; {why}"),
         ),
-        PickOutcome::Picked(endpoint) if recent.pick.stats.not_admitted > 0 && candidates.len() == 1 => {
+        PickOutcome::Picked(endpoint)
+            if recent.pick.stats.not_admitted > 0 && candidates.len() == 1 =>
+        {
             (Some(*endpoint), None, "admission by working set allowed no other endpoint".to_owned())
         }
         PickOutcome::Picked(endpoint) => (Some(*endpoint), None, why),
         PickOutcome::Rejected(rejection) => {
             (None, Some(rejection.to_string()), "no endpoint was picked".into())
         }
+    };
+    let why = match recent.pick.avoided {
+        Some((address, avoidance)) => format!("{why}; it avoided {address}, which {avoidance}"),
+        None => why,
     };
     PickReport {
         replica: replica.to_owned(),

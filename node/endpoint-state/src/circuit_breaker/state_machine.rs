@@ -18,6 +18,8 @@ pub enum BreakerState {
 pub enum BreakerEvent {
     Failure,
     Success,
+    /// The endpoint was found to hang.
+    Stalled,
     /// A request was sent. It is a probe unless the breaker is closed.
     RequestSent,
     /// The metrics port, which used to work, refused a connection.
@@ -54,16 +56,16 @@ impl Circuit {
     /// The circuit after `event`. The random `jitter` keeps replicas from probing all at once.
     #[must_use]
     pub(super) fn after(self, event: BreakerEvent, now: Duration, jitter: u8) -> Self {
-        use BreakerEvent::{Failure, RequestSent, ScrapeRefused, ScrapeSucceeded, Success};
+        use BreakerEvent::{
+            Failure, RequestSent, ScrapeRefused, ScrapeSucceeded, Stalled, Success,
+        };
         use BreakerState::{Closed, Open, Unreachable};
 
-        let back_off = |state: BreakerState| {
-            let backoff = state.backoff();
-            let jitter = (backoff / 4).min(JITTER_MAX) * u32::from(jitter) / u32::from(u8::MAX);
-            Self { state, retry_at: now + backoff + jitter }
-        };
+        let back_off =
+            |state: BreakerState| Self { state, retry_at: now + jittered(state.backoff(), jitter) };
         match (event, self.state) {
             (ScrapeRefused, _) => back_off(Unreachable),
+            (Stalled, Closed | Open(_)) => back_off(Open(FAILURES_MAX)),
             (Failure, Closed) => back_off(Open(1)),
             (Failure, Open(failures)) => {
                 back_off(Open(failures.saturating_add(1).min(FAILURES_MAX)))
@@ -79,7 +81,7 @@ impl Circuit {
                 Self { state: Open(1), retry_at: now }
             }
             (Success, Closed | Open(_)) => Self::default(),
-            (Failure, Unreachable)
+            (Failure | Stalled, Unreachable)
             | (RequestSent, Closed)
             | (ScrapeSucceeded, Closed | Open(_)) => self,
         }
@@ -108,6 +110,11 @@ impl Circuit {
         };
         Self { state, retry_at: Duration::from_millis(bits >> u8::BITS) }
     }
+}
+
+/// Lengthens `backoff` by a part that the random `jitter` chooses.
+pub(crate) fn jittered(backoff: Duration, jitter: u8) -> Duration {
+    backoff + (backoff / 4).min(JITTER_MAX) * u32::from(jitter) / u32::from(u8::MAX)
 }
 
 impl BreakerState {

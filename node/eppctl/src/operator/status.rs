@@ -248,7 +248,9 @@ fn endpoints(status: &StatusReport, text: &mut String, width: Option<usize>) {
     if shown.len() > ENDPOINTS_SHOWN {
         shown.sort_by_key(|endpoint| {
             let requests = endpoint.waiting.unwrap_or(0) + endpoint.running.unwrap_or(0);
-            let has_problem = endpoint.finding.is_some() || endpoint.ejected.is_some();
+            let has_problem = endpoint.finding.is_some()
+                || endpoint.ejected.is_some()
+                || endpoint.avoided.is_some();
             std::cmp::Reverse((has_problem, requests.max(endpoint.in_flight)))
         });
         shown.truncate(ENDPOINTS_SHOWN);
@@ -276,6 +278,11 @@ fn endpoints(status: &StatusReport, text: &mut String, width: Option<usize>) {
     if status.traffic.requests > 0 {
         text.push('\n');
         traffic(&status.traffic, &shown).write(text, width);
+    }
+    for endpoint in &shown {
+        if let Some(why) = &endpoint.avoided {
+            line(text, &format!("{} is avoided: it {why}", endpoint.address));
+        }
     }
     let rest = status.endpoints.len() - shown.len();
     if rest > 0 {

@@ -132,6 +132,7 @@ impl PoolRecords {
                 scraped.sample.sampled_at,
                 0,
             );
+            member.endpoint.state.check_progress(&scraped.sample.load, scraped.sample.sampled_at);
             member.sample = Some(Arc::new(scraped.sample));
             return PoolChange::Loads;
         }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::Candidate;
-use crate::endpoints::{Member, View};
+use crate::endpoints::{Avoidance, Member, Signature, View};
 
 /// The candidates of one pick, in buffers that are reused.
 ///
@@ -81,6 +81,32 @@ impl Candidates {
             !is_new(member) || backlog_max.is_none_or(|backlog_max| backlog(member) <= backlog_max)
         };
         eject_unless_all(preferred, ejected, |candidate| member(candidate).is_some_and(&keeps));
+    }
+
+    /// Ejects the candidates at which requests like this one have failed, except those with the
+    /// weakest such reason if all have one. Returns the ejected one with the strongest reason.
+    pub fn avoid_failures(
+        &mut self,
+        view: &View,
+        signature: &Signature,
+        has_affinity: impl Fn(Candidate) -> bool,
+        now: Instant,
+    ) -> Option<(SocketAddr, Avoidance)> {
+        let Self { preferred, ejected } = self;
+        let avoidance = |candidate: Candidate| {
+            let endpoint = &view.members.get(candidate.0 as usize)?.endpoint;
+            let scoped = &endpoint.state.scoped;
+            if !scoped.is_in_use() {
+                return None;
+            }
+            Some((endpoint.key.address, scoped.avoidance(signature, has_affinity(candidate), now)?))
+        };
+        let avoided = preferred.iter().filter_map(|&candidate| avoidance(candidate));
+        let strongest = avoided.max_by_key(|(_, avoidance)| avoidance.strength())?;
+        let strength = |candidate| avoidance(candidate).map_or(0, |(_, it)| it.strength());
+        let weakest = preferred.iter().copied().map(strength).min()?;
+        eject_unless_all(preferred, ejected, |candidate| strength(candidate) <= weakest);
+        (strongest.1.strength() > weakest).then_some(strongest)
     }
 
     /// The candidates that a pick considers first.

@@ -241,10 +241,19 @@ impl Exchange {
         }
         self.record_service(context);
         self.settle_rate_limit(&context.service);
+        self.on_abort(context, clock::now());
         // Dropping the observer removes the request from the in-flight counters.
         self.observer = None;
         if let Some(trace) = self.trace {
             trace.finish(&self.record, clock::now());
+        }
+    }
+
+    /// Settles the outcome of a response that has not ended, unless the picker has cut it off.
+    pub(super) fn on_abort(&mut self, context: &ThreadContext, now: Instant) {
+        let outcome = self.observer.as_mut().and_then(|observer| observer.outcome.as_mut());
+        if let (Some(outcome), None) = (outcome, &self.record.rejection) {
+            outcome.on_abort(&context.service, now);
         }
     }
 
@@ -393,8 +402,7 @@ impl Exchange {
             // Only an observed response can close a circuit breaker, so probes are always observed.
             // A probe outside the sample gets weight 0, which keeps the sample unbiased.
             let sends_body = protocol.modes().response != BodyMode::None;
-            let is_probe =
-                record.has_body && sends_body && picked.stages().any(outcome::is_failing);
+            let is_probe = record.has_body && sends_body && outcome::is_watched(&picked, now);
             context.sample_observation().or(is_probe.then_some(0))
         } else {
             Some(1)

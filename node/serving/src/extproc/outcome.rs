@@ -1,4 +1,4 @@
-//! Tracks the outcome of a forwarded request. It drives the endpoint's circuit breaker and response
+//! Tracks the outcome of a forwarded request. It drives the endpoint's circuit breakers and response
 //! counters, and confirms or withdraws the sightings of the prompt. A confirmed sighting is
 //! proposed to the Raft log, and a withdrawn one is undone (see `prefix::confirmation`). A response
 //! is observed if the gateway streams it through the picker.
@@ -9,7 +9,7 @@ use std::{
 };
 
 use convoy_formats::{Api, ResponseError, ResponseTextParser, response_error};
-use convoy_picking::endpoints::{BreakerEvent, PoolEndpoint, ResponseStat};
+use convoy_picking::endpoints::{Attempt, BreakerEvent, Cause, PoolEndpoint, ResponseStat};
 use convoy_proto::hot::HeaderList;
 use convoy_runtime::clock;
 use smallvec::SmallVec;
@@ -20,10 +20,19 @@ use crate::prefix::{PromptScratch, ResponseChain, Sighting};
 /// A response that has streamed for this long counts as a success, as its end may be minutes away.
 const SUCCESS_AFTER: Duration = Duration::from_secs(1);
 
+/// Output is overdue after this much silence. Before the first token, the prefill is added.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+
+/// A prefill may take this many times as long as estimated.
+const PREFILL_MARGIN: f64 = 3.0;
+
+/// A client that gives up sooner than this has told nothing about the endpoint.
+const WAIT_MIN: Duration = Duration::from_millis(200);
+
 /// Shorter responses are dominated by prefill, and are not used to measure TPOT.
 const TIMED_TOKENS_MIN: u64 = 16;
 
-/// Tracks one response. Dropping it before the end means that the response was aborted.
+/// Tracks one response. It ends with the response, with an error, or with an abort.
 #[derive(Debug)]
 pub(super) struct OutcomeTracker {
     /// The picked endpoint, or the one that actually served the request once that is known.
@@ -35,7 +44,11 @@ pub(super) struct OutcomeTracker {
     /// `None` if no later prompt can reuse the response from the cache.
     response_chain: Option<ResponseChain>,
     phase: Phase,
-    sent_at: Instant,
+    attempt: Attempt,
+    is_streamed: bool,
+    /// The longest plausible time to the first token.
+    prefill_max: Duration,
+    last_token_at: Option<Instant>,
     /// Whether the body can be searched for error objects.
     is_json: bool,
 }
@@ -60,6 +73,10 @@ impl OutcomeTracker {
         sent_at: Instant,
     ) -> Self {
         let text = ResponseTextParser::new(api, is_streamed);
+        let estimate = &picked.prefill_estimate;
+        let prefill_max = PREFILL_MARGIN * (estimate.wait_s + estimate.prefill_s);
+        let prefill_max = Duration::try_from_secs_f64(prefill_max).unwrap_or_default();
+        picked.endpoint.state.stall.expect(prefill_max, is_streamed);
         Self {
             response_chain: text
                 .and_then(|text| ResponseChain::after(prompt, picked.sightings.last(), text)),
@@ -67,7 +84,10 @@ impl OutcomeTracker {
             prefill: picked.prefill.clone(),
             sightings: picked.sightings.clone(),
             phase: Phase::Pending,
-            sent_at,
+            attempt: attempt(picked, sent_at),
+            is_streamed,
+            prefill_max,
+            last_token_at: None,
             is_json: api != Api::VllmGrpc,
         }
     }
@@ -85,23 +105,19 @@ impl OutcomeTracker {
             self.count(ResponseStat::Unconfirmed);
         }
         let status = headers.get(":status").or_else(|| headers.get("status")).unwrap_or_default();
-        let error = match (status, headers.get("grpc-status")) {
-            ([b'2', ..] | b"101" | b"", None | Some(b"0")) => return,
-            // HTTP 5xx, and the gRPC codes for server errors.
-            ([b'5', ..], _) | (_, Some(b"2" | b"4" | b"13" | b"14" | b"15")) => {
-                ResponseError::Server
-            }
-            _ => ResponseError::Request,
+        let code = std::str::from_utf8(status).ok().and_then(|status| status.parse().ok());
+        let code = match (code, headers.get("grpc-status")) {
+            (None | Some(101 | 200..300), None | Some(b"0")) => return,
+            (None | Some(200..300), Some(grpc_status)) => http_status(grpc_status),
+            (code, _) => code.unwrap_or_default(),
         };
-        if status == b"404" && self.phase != Phase::Ended {
-            self.count(ResponseStat::NotFound);
-        }
-        self.fail(error, service, now);
+        self.fail(code, service, now);
     }
 
     /// Handles a request that the gateway rerouted because the picked endpoint was unreachable.
     fn follow_reroute(&mut self, record: &RequestRecord, service: &PoolService, now: Instant) {
-        record_event(&self.endpoint, BreakerEvent::Failure, now);
+        // No request can cause this, so it needs no comparison.
+        self.endpoint.state.breaker.record(BreakerEvent::Failure, now, fastrand::u8(..));
         self.count(ResponseStat::Bypassed);
         let sighting = self.sightings.pop();
         let (served, view) = (record.response.served_by.as_deref(), service.view.load());
@@ -136,7 +152,7 @@ impl OutcomeTracker {
         if self.is_json
             && let Some(error) = response_error(chunk)
         {
-            return self.fail(error, service, now);
+            return self.fail(if error == ResponseError::Server { 500 } else { 400 }, service, now);
         }
         if let (Some(chain), Some(prefixes)) = (&mut self.response_chain, &service.prefixes) {
             chain.feed(chunk, prefixes);
@@ -144,16 +160,18 @@ impl OutcomeTracker {
         if !has_tokens {
             return;
         }
+        self.last_token_at = Some(now);
+        self.stages().for_each(|endpoint| endpoint.state.stall.on_output());
         match self.phase {
             Phase::Pending => {
                 self.phase = Phase::Started(now);
-                let ttft = now.saturating_duration_since(self.sent_at);
+                let ttft = now.saturating_duration_since(self.attempt.sent_at);
                 self.endpoint.state.responses.record_ttft(ttft);
                 confirm(&std::mem::take(&mut self.sightings), service);
             }
             Phase::Started(at) if now.saturating_duration_since(at) >= SUCCESS_AFTER => {
                 self.phase = Phase::Succeeding;
-                self.record_event(BreakerEvent::Success, now);
+                self.report(None, service, now);
             }
             Phase::Started(_) | Phase::Succeeding | Phase::Ended => {}
         }
@@ -162,11 +180,12 @@ impl OutcomeTracker {
     pub(super) fn on_end(&mut self, record: &RequestRecord, service: &PoolService, now: Instant) {
         if self.phase != Phase::Ended {
             self.count_tokens(record, now);
+            self.stages().for_each(|endpoint| endpoint.state.stall.on_output());
         }
         match std::mem::replace(&mut self.phase, Phase::Ended) {
             Phase::Pending | Phase::Started(_) => {
                 confirm(&std::mem::take(&mut self.sightings), service);
-                self.record_event(BreakerEvent::Success, now);
+                self.report(None, service, now);
             }
             Phase::Succeeding => {}
             Phase::Ended => return,
@@ -188,7 +207,9 @@ impl OutcomeTracker {
         if let (false, Some(tokens @ TIMED_TOKENS_MIN..)) =
             (record.response.streaming, usage.completion_tokens)
         {
-            state.responses.record_output(tokens, now.saturating_duration_since(self.sent_at));
+            state
+                .responses
+                .record_output(tokens, now.saturating_duration_since(self.attempt.sent_at));
         }
     }
 
@@ -200,52 +221,116 @@ impl OutcomeTracker {
     pub(super) fn stop_observing(mut self, service: &PoolService) {
         confirm(&self.sightings, service);
         if matches!(self.phase, Phase::Pending | Phase::Started(_)) {
-            for endpoint in std::iter::once(&self.endpoint).chain(&self.prefill) {
-                assume_success(endpoint, clock::now());
+            for endpoint in self.stages() {
+                assume_success(endpoint, &self.attempt, clock::now());
             }
         }
         self.phase = Phase::Ended;
     }
 
-    fn fail(&mut self, error: ResponseError, service: &PoolService, now: Instant) {
+    /// Handles a stream that has closed before the end of its response. The client may have
+    /// cancelled it or given up, or the server may have crashed: only the timing tells.
+    pub(super) fn on_abort(&mut self, service: &PoolService, now: Instant) {
+        let phase = std::mem::replace(&mut self.phase, Phase::Ended);
+        let silence =
+            now.saturating_duration_since(self.last_token_at.unwrap_or(self.attempt.sent_at));
+        match phase {
+            Phase::Pending => {
+                self.count(ResponseStat::Abandoned);
+                if self.is_first_token_overdue(silence, service) {
+                    self.withdraw(service);
+                    self.report(Some(Cause::Silent), service, now);
+                } else if silence >= WAIT_MIN {
+                    self.report(Some(Cause::Abandoned), service, now);
+                }
+            }
+            Phase::Started(_) | Phase::Succeeding if silence >= OVERDUE_AFTER => {
+                self.report(Some(Cause::Silent), service, now);
+            }
+            Phase::Started(_) => self.report(None, service, now),
+            Phase::Succeeding | Phase::Ended => {}
+        }
+    }
+
+    fn is_first_token_overdue(&self, silence: Duration, service: &PoolService) -> bool {
+        // A response that is not streamed may take any time while its engine shows signs of life.
+        let stalled = self.endpoint.state.stall.silent_for();
+        let silence = if self.is_streamed { silence } else { silence.min(stalled) };
+        // If the gateway sends no responses to the picker, every request looks silent.
+        silence.saturating_sub(self.prefill_max) >= OVERDUE_AFTER
+            && service.view.load().members.iter().any(|it| it.endpoint.state.stall.has_responded())
+    }
+
+    /// Handles an error with the HTTP status `code`, in the headers or within the body.
+    fn fail(&mut self, code: u16, service: &PoolService, now: Instant) {
+        self.withdraw(service);
+        if std::mem::replace(&mut self.phase, Phase::Ended) == Phase::Ended {
+            return;
+        }
+        self.count(if code >= 500 { ResponseStat::Failed } else { ResponseStat::Rejected });
+        let (cause, detail) = match code {
+            404 => (Cause::NotFound, Some(ResponseStat::NotFound)),
+            429 => (Cause::Full, Some(ResponseStat::TooManyRequests)),
+            503 => (Cause::Full, Some(ResponseStat::Unavailable)),
+            // The gateway has given up waiting.
+            504 => (Cause::Silent, None),
+            500.. => (Cause::Error, None),
+            _ => (Cause::Rejected, None),
+        };
+        if let Some(detail) = detail {
+            self.count(detail);
+        }
+        if cause != Cause::Silent {
+            self.endpoint.state.stall.on_output();
+        }
+        self.report(Some(cause), service, now);
+    }
+
+    fn withdraw(&mut self, service: &PoolService) {
         if let Some(prefixes) = &service.prefixes {
             for sighting in self.sightings.drain(..) {
                 prefixes.withdraw(&sighting);
             }
         }
-        if std::mem::replace(&mut self.phase, Phase::Ended) == Phase::Ended {
-            return;
+    }
+
+    /// Reports a success or a `failure` to both stages, since either may be the cause, and to the
+    /// other endpoints for comparison.
+    fn report(&self, failure: Option<Cause>, service: &PoolService, now: Instant) {
+        let (attempt, jitter) = (&self.attempt, fastrand::u8(..));
+        for endpoint in self.stages() {
+            match failure {
+                None => endpoint.state.record_success(attempt, now, jitter),
+                Some(cause) => endpoint.state.record_failure(attempt, cause, now, jitter),
+            }
         }
-        if error == ResponseError::Server {
-            self.record_event(BreakerEvent::Failure, now);
-            self.count(ResponseStat::Failed);
-        } else {
-            self.count(ResponseStat::Rejected);
+        for member in &service.view.load().members {
+            let other = &member.endpoint.state;
+            if other.scoped.is_in_use() && !self.stages().any(|stage| stage.state.is_same(other)) {
+                other.record_elsewhere(attempt, failure.is_none(), now, jitter);
+            }
         }
     }
 
-    /// Reports to both endpoints, since either may be the cause. The healthy one recovers through
-    /// its other requests.
-    fn record_event(&self, event: BreakerEvent, now: Instant) {
-        record_event(&self.endpoint, event, now);
-        if let Some(prefill) = &self.prefill {
-            record_event(prefill, event, now);
-        }
+    fn stages(&self) -> impl Iterator<Item = &PoolEndpoint> {
+        std::iter::once(&*self.endpoint).chain(self.prefill.as_deref())
     }
 }
 
-/// A client disconnect looks the same as a server crash. An aborted response therefore counts as a
-/// failure only if the endpoint is already failing.
-impl Drop for OutcomeTracker {
-    fn drop(&mut self) {
-        if self.phase == Phase::Pending {
-            self.count(ResponseStat::Abandoned);
-        }
-        let is_aborted = self.phase != Phase::Ended;
-        if is_aborted && is_failing(&self.endpoint) {
-            record_event(&self.endpoint, BreakerEvent::Failure, clock::now());
-        }
+/// The HTTP status that corresponds to a gRPC error code.
+fn http_status(grpc_status: &[u8]) -> u16 {
+    match grpc_status {
+        b"2" | b"13" | b"15" => 500,
+        b"4" => 504,
+        b"5" => 404,
+        b"8" => 429,
+        b"14" => 503,
+        _ => 400,
     }
+}
+
+fn attempt(picked: &PickedEndpoint, sent_at: Instant) -> Attempt {
+    Attempt { signature: picked.signature, sent_at, has_affinity: picked.has_affinity }
 }
 
 /// Records that a request is forwarded to `picked`, and whether its response will be `observed`.
@@ -260,9 +345,9 @@ pub(super) fn sent(
         endpoint.state.responses.add(ResponseStat::Sent, 1);
         // A request without a body does not exercise the engine, so it cannot be a probe.
         if has_body {
-            record_event(endpoint, BreakerEvent::RequestSent, now);
+            endpoint.state.record_sent(&picked.signature, now, fastrand::u8(..));
             if !observed {
-                assume_success(endpoint, now);
+                assume_success(endpoint, &attempt(picked, now), now);
             }
         }
     }
@@ -275,10 +360,15 @@ pub(super) fn is_failing(endpoint: &PoolEndpoint) -> bool {
     !endpoint.state.breaker.is_closed()
 }
 
-/// Counts an unobservable probe as a success, since the breaker could otherwise never close.
-fn assume_success(endpoint: &PoolEndpoint, now: Instant) {
-    if is_failing(endpoint) {
-        record_event(endpoint, BreakerEvent::Success, now);
+/// Whether the outcome of the request may open or close a breaker, so that it must be observed.
+pub(super) fn is_watched(picked: &PickedEndpoint, now: Instant) -> bool {
+    picked.stages().any(|it| is_failing(it) || it.state.scoped.watches(&picked.signature, now))
+}
+
+/// Counts an unobservable probe as a success, since a breaker could otherwise never close.
+fn assume_success(endpoint: &PoolEndpoint, attempt: &Attempt, now: Instant) {
+    if is_failing(endpoint) || endpoint.state.scoped.watches(&attempt.signature, now) {
+        endpoint.state.record_success(attempt, now, fastrand::u8(..));
     }
 }
 
@@ -290,6 +380,5 @@ fn confirm(sightings: &[Sighting], service: &PoolService) {
     }
 }
 
-fn record_event(endpoint: &PoolEndpoint, event: BreakerEvent, now: Instant) {
-    endpoint.state.breaker.record(event, now, fastrand::u8(..));
-}
+#[cfg(test)]
+mod tests;

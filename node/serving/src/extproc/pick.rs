@@ -11,7 +11,9 @@ use std::{
 
 use bytes::Bytes;
 use convoy_picking::{
-    endpoints::{PickerWait, PoolEndpoint, PrefillEstimate, PrefillWork, TOKENS_MIN, View},
+    endpoints::{
+        PickerWait, PoolEndpoint, PrefillEstimate, PrefillWork, Signature, TOKENS_MIN, View,
+    },
     scheduling::{Candidate, Decision, NoEndpoint, PickContext, PickScratch, SessionMatches},
     working_set_admission::AdmissionRequest,
 };
@@ -28,6 +30,7 @@ use super::{
     rejection::Rejection,
     service::PoolService,
     sessions,
+    signature::signature,
     thread_context::ThreadContext,
 };
 use crate::prefix::{PromptQuery, PromptScratch, Sighting};
@@ -96,6 +99,10 @@ pub(super) fn pick(
         };
         prefixes.look_up(&query, &view, now, prompt);
     }
+    let lookup = service.prefixes.is_some().then_some(&*prompt);
+    let matched = lookup.and_then(PromptScratch::matched);
+    let signature = signature(request, chunks, record, matched, &service);
+    pick.avoided = candidates.avoid_failures(&view, &signature, affinity(lookup, &view), now);
     let context = PickContext {
         ejected: candidates.ejected(),
         priority: record.priority,
@@ -104,7 +111,7 @@ pub(super) fn pick(
     };
     let steps = PickSteps::new(request, &service, prompt, &context, candidates.preferred(), waited);
     let picked = match steps.pick_best(record.target_model(), random, scheduling, &mut pick) {
-        Ok(picked) => Ok(picked),
+        Ok(picked) => Ok(PickedEndpoint { signature, ..picked }),
         Err(Unpicked::Rejected(rejection)) => Err(rejection),
         Err(held @ Unpicked::Held(_)) => return Err(held),
     };
@@ -116,6 +123,20 @@ pub(super) fn pick(
     let endpoint = picked.as_ref().ok().map(|picked| &*picked.endpoint);
     reporter.on_pick(record, endpoint, Some(scheduling), scores);
     Ok(picked?)
+}
+
+/// Whether a request would lose something by avoiding a candidate: no endpoint has more of its
+/// prompt cached, or the candidate has served its session.
+fn affinity<'a>(lookup: Option<&'a PromptScratch>, view: &View) -> impl Fn(Candidate) -> bool + 'a {
+    let prompt = lookup.and_then(PromptScratch::matched);
+    let longest = prompt.and_then(|prompt| prompt.matched.iter().copied().max()).unwrap_or(0);
+    let sessions = lookup.map(PromptScratch::sessions).unwrap_or_default();
+    let members = view.members.len().max(1);
+    move |candidate| {
+        let mut served = sessions.iter().skip(candidate.0 as usize).step_by(members);
+        let is_longest = prompt.is_some_and(|prompt| prompt.matched_blocks(candidate) == longest);
+        (longest > 0 && is_longest) || served.any(|&served| served > 0)
+    }
 }
 
 fn with_outcome(mut pick: PickRecord, picked: Result<&PickedEndpoint, &Rejection>) -> PickRecord {
@@ -167,6 +188,8 @@ fn pick_any(view: &View, context: &mut ThreadContext) -> Result<PickedEndpoint, 
         prefill: None,
         session_tokens: Vec::new(),
         encoders: String::new(),
+        signature: Signature::default(),
+        has_affinity: false,
     })
 }
 
@@ -388,6 +411,8 @@ impl<'a> PickSteps<'a> {
             prefill: prefill.cloned(),
             session_tokens: sessions::profile_tokens(decision, &service.config.sessions, view),
             encoders: addresses(view, decision.encoders()),
+            signature: Signature::default(),
+            has_affinity: affinity(self.lookup, view)(decision.first()),
         }
     }
 }

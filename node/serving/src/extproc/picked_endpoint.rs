@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Instant};
 
 use convoy_picking::endpoints::{
-    LeaseRequest, LeaseTracker, PoolEndpoint, PrefillEstimate, TOKENS_MIN,
+    LeaseRequest, LeaseTracker, PoolEndpoint, PrefillEstimate, Signature, TOKENS_MIN,
 };
 use convoy_proto::hot::reply::{Picked, ReplyMutations};
 use convoy_runtime::clock;
@@ -38,6 +38,9 @@ pub(super) struct PickedEndpoint {
     pub(super) session_tokens: Vec<SessionToken>,
     /// Comma-separated addresses of the endpoints that encode the prompt's images; empty if none.
     pub(super) encoders: String,
+    pub(super) signature: Signature,
+    /// Whether the request goes where its prompt is cached best, or where its session is.
+    pub(super) has_affinity: bool,
 }
 
 impl PickedEndpoint {

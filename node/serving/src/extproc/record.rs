@@ -10,6 +10,7 @@ use std::{
 };
 
 use convoy_formats::Usage;
+use convoy_picking::endpoints::Avoidance;
 use convoy_proto::admin::{HeldStats, PickStats, QueuedBehind};
 
 use super::rejection::Rejection;
@@ -69,6 +70,8 @@ pub struct PickRecord {
     pub is_old: bool,
     /// Whether the request is a circuit breaker probe of its decode or prefill endpoint.
     pub is_probe: bool,
+    /// An endpoint that was skipped because similar requests have failed there.
+    pub avoided: Option<(SocketAddr, Avoidance)>,
     /// All zero if the prompt was not parsed.
     pub prompt: PromptLength,
 }
@@ -172,6 +175,7 @@ impl PickRecord {
             matched_blocks: None,
             is_old: false,
             is_probe: false,
+            avoided: None,
             prompt: PromptLength::default(),
         }
     }

@@ -22,29 +22,33 @@ fn status(code: &str) -> Vec<ProcessingRequest> {
     vec![response_headers(&[(":status", code)], END)]
 }
 
+fn served_by_other() -> ProcessingRequest {
+    let served = "x-gateway-destination-endpoint-served";
+    with_metadata(response_headers(&[OK], END), "envoy.lb", served, string_value(OTHER))
+}
+
 fn streamed(event: &str) -> Vec<ProcessingRequest> {
     let headers = response_headers(&[OK, SSE], MORE);
     vec![headers, response_body(event.to_owned(), END)]
 }
 
 #[tokio::test]
-async fn only_server_errors_count_as_failures() {
+async fn errors_of_any_kind_count_as_failures_until_a_success() {
     let (picker, gateway) = connect(&[]).await;
     let error =
         |code: u16| format!("data: {{\"error\": {{\"message\": \"x\", \"code\": {code}}}}}\n\n");
     let rows = [
         (status("500"), 1),
-        (status("404"), 1),
-        (streamed(&error(500)), 2),
-        (streamed(&error(400)), 2),
-        (status("503"), 3),
-        // The first success allows one more probe, and the second closes the breaker.
-        (status("204"), 1),
+        (status("404"), 2),
+        (streamed(&error(500)), 3),
+        (streamed(&error(400)), 4),
+        (status("204"), 0),
+        // The engine is full.
+        (status("503"), 0),
         (streamed("data: {\"choices\":[]}\n\n"), 0),
-        (status("200"), 0),
     ];
     for (row, (response, failures)) in rows.into_iter().enumerate() {
-        // The only endpoint is picked even while its breaker is open.
+        // The only endpoint is picked even while requests would avoid it.
         exchange(&gateway, &row.to_string(), response).await;
         assert_eq!(picker.status().await.endpoints[0].failures, failures, "row {row}");
     }
@@ -53,8 +57,9 @@ async fn only_server_errors_count_as_failures() {
 #[tokio::test]
 async fn the_pick_of_a_failed_endpoint_is_explained_as_a_probe() {
     let (picker, gateway) = connect(&[]).await;
-    for response in ["500", "200"] {
-        exchange(&gateway, "a", status(response)).await;
+    // An endpoint that the gateway cannot reach is ejected without a comparison.
+    for response in [vec![served_by_other()], status("200")] {
+        exchange(&gateway, "a", response).await;
     }
     let picks = picker.admin::<PicksReport>("/v1/picks").await.picks;
     let reasons: Vec<_> = picks.iter().map(|pick| &pick.why).collect();
@@ -69,7 +74,7 @@ async fn the_pick_of_a_failed_endpoint_is_explained_as_a_probe() {
 async fn an_explanation_names_the_ejected_endpoint() {
     let (picker, gateway) =
         connect_with(Setup { endpoints: &[ENDPOINT, OTHER], ..Setup::default() }).await;
-    // The first failure ejects an endpoint for only a second.
+    // A retry avoids the endpoint for only some seconds.
     let pick = wait_for("a pick while an endpoint is ejected", async || {
         exchange(&gateway, "a", status("500")).await;
         let picks = picker.admin::<PicksReport>("/v1/picks").await.picks;
@@ -80,6 +85,7 @@ async fn an_explanation_names_the_ejected_endpoint() {
     let other: Vec<_> =
         other.into_iter().filter(|&endpoint| Some(endpoint) != pick.endpoint).collect();
     assert_eq!(pick.ejected_endpoints, other);
+    assert!(pick.why.ends_with(&format!("it avoided {}, which has failed this request", other[0])));
 }
 
 #[tokio::test]
@@ -105,12 +111,9 @@ async fn an_endpoint_that_the_gateway_could_not_reach_is_avoided_and_has_nothing
     let endpoints = &[ENDPOINT, OTHER];
     let plugins = &["prefix-cache-scorer"];
     let (picker, gateway) = connect_with(Setup { endpoints, plugins, ..Setup::default() }).await;
-    let served = "x-gateway-destination-endpoint-served";
     // Whichever endpoint is picked, the gateway reports that `OTHER` served the request.
     for _ in 0..8 {
-        let response =
-            with_metadata(response_headers(&[OK], END), "envoy.lb", served, string_value(OTHER));
-        exchange(&gateway, "a", vec![response]).await;
+        exchange(&gateway, "a", vec![served_by_other()]).await;
     }
     let failures: Vec<_> =
         picker.status().await.endpoints.iter().map(|endpoint| endpoint.failures).collect();

@@ -88,7 +88,7 @@ async fn send(gateway: SocketAddr, number: usize) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_server_costs_what_was_in_flight_and_one_pick_of_each_replica() {
+async fn a_killed_server_costs_what_was_in_flight_and_a_few_picks() {
     let mut fixture = Fixture::start().await;
     // Send one request at a time. Otherwise requests that pile up during a stall of the machine
     // would all be picked before the first one fails.
@@ -102,7 +102,8 @@ async fn a_killed_server_costs_what_was_in_flight_and_one_pick_of_each_replica()
     // UF is Envoy's flag for a refused connection. Requests that were in flight get a different
     // one.
     let refused = lost.iter().filter(|entry| entry.flags.as_deref() == Some("UF")).count();
-    assert!(refused <= REPLICAS, "{refused} of {}: {lost:#?}", sent.len());
+    // Two failures divert new requests, and each replica may send one more before it hears of them.
+    assert!(refused <= REPLICAS + 1, "{refused} of {}: {lost:#?}", sent.len());
     assert!(lost.len() - refused <= 50, "{lost:#?}");
 }
 
