@@ -260,10 +260,15 @@ impl ScopedBreaker {
         self.is_open() && now >= self.retry_at && !self.is_repeated_by(signature)
     }
 
-    /// Whether a success closes the breaker. A full engine still serves what it admitted earlier.
+    /// Whether a success closes the breaker. An endpoint that is full, or alone rejects a part of
+    /// its requests, still serves those that it accepted earlier. If they ended its backoff, it
+    /// would look idle and attract more than its share.
     pub(super) fn is_refuted_by(&self, signature: &Signature, sent_at: Instant) -> bool {
-        self.scope.key(signature) == Some(self.key)
-            && (self.cause != Cause::Full || sent_at >= self.failed_at)
+        let fails_alone = self.scope.is_wide()
+            && self.is_open()
+            && self.comparisons.iter().all(|comparison| comparison.failed_elsewhere == 0);
+        let needs_probe = fails_alone || self.cause == Cause::Full;
+        self.scope.key(signature) == Some(self.key) && (sent_at >= self.failed_at || !needs_probe)
     }
 
     pub(super) fn is_expired(&self, now: Instant) -> bool {

@@ -25,10 +25,26 @@ fn a_flood_of_failures_is_bounded_displaces_no_open_breaker_and_expires() {
     }
     assert_eq!(state.scoped.table.load().len(), BREAKERS_MAX);
     let request = attempt(9, 1, now).signature;
-    assert!(state.scoped.any(&request, now, |breaker| breaker.lacks_model()));
+    assert!(state.scoped.any(&request, now, ScopedBreaker::lacks_model));
     let later = now + Duration::from_mins(2);
     state.record_success(&attempt(0, 0, later), later, 0);
     assert!(!state.scoped.is_in_use());
+}
+
+#[test]
+fn an_earlier_request_ends_a_backoff_only_if_the_failures_are_not_this_endpoints_alone() {
+    let (state, earlier) = (EndpointState::default(), clock::now());
+    let now = earlier + Duration::from_secs(1);
+    for prompt in 0..2 {
+        state.record_failure(&attempt(prompt, 1, now), Cause::Rejected, now, 0);
+    }
+    let is_avoided_after_success = || {
+        state.record_success(&attempt(5, 1, earlier), now, 0);
+        state.scoped.avoidance(&attempt(9, 1, now).signature, false, now).is_some()
+    };
+    assert!(is_avoided_after_success());
+    state.record_elsewhere(&attempt(6, 1, now), false, now, 0);
+    assert!(!is_avoided_after_success());
 }
 
 #[test]
