@@ -7,7 +7,7 @@
 use std::{borrow::Cow, fmt::Write, hint::black_box, ops::ControlFlow};
 
 use bytes::Bytes;
-use convoy_formats::{Api, Scanner, UsageParser};
+use convoy_formats::{Api, ResponseFormat, ResponseScanner, Scanner};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use serde::Deserialize;
 
@@ -146,12 +146,14 @@ fn responses(criterion: &mut Criterion) {
         group.throughput(Throughput::Bytes(event.len() as u64));
         group.bench_function(name, |bencher| {
             bencher.iter_batched_ref(
-                || UsageParser::new(Api::Chat),
-                |parser| {
-                    for _ in 0..100 {
-                        parser.feed(black_box(event.as_bytes()));
-                    }
-                    parser.usage()
+                || {
+                    ResponseScanner::new(ResponseFormat {
+                        keeps_text: true,
+                        ..ResponseFormat::plain(Api::Chat)
+                    })
+                },
+                |scanner| {
+                    (0..100).map(|_| scanner.feed(black_box(event.as_bytes())).tokens).sum::<u64>()
                 },
                 BatchSize::SmallInput,
             );

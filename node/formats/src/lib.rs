@@ -5,7 +5,7 @@
 //! chunks. [`Prompts::read`] then streams the prompt's canonical text (the normalized bytes that
 //! are hashed for prefix matching) to the hasher without materializing it.
 //!
-//! [`UsageParser`] finds the token usage in the model server's response, and [`ErrorFormat`]
+//! [`ResponseScanner`] counts the tokens in the model server's response, and [`ErrorFormat`]
 //! formats a rejection as an error object of the client's API.
 
 mod api;
@@ -24,5 +24,6 @@ pub use errors::ErrorFormat;
 pub use json::{BodySpan, SyntaxError};
 pub use request::{BodyEncoding, BodyError, Model, ScannedRequest, Scanner, UnparsedReason};
 pub use response::{
-    ResponseError, ResponseTextParser, Usage, UsageParser, response_error, response_id,
+    ResponseError, ResponseFormat, ResponseScanner, ResponseTotals, ScannedChunk, Usage,
+    response_id,
 };

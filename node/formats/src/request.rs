@@ -13,6 +13,7 @@ mod form;
 mod gather;
 mod grpc;
 mod model;
+mod rewrite;
 
 use std::ops::ControlFlow;
 
@@ -40,6 +41,8 @@ pub struct ScannedRequest {
     pub stream: bool,
     /// `"stream_options": {"include_usage": true}`
     pub include_usage: bool,
+    /// The value of `stream_options`, or the empty span at which it can be inserted.
+    stream_options: Option<BodySpan>,
     /// Separates the prefix caches of different users and adapters. Empty if the body has none.
     pub cache_salt: String,
     /// The `previous_response_id`. Empty if the body has none.

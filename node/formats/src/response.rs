@@ -1,208 +1,231 @@
-//! Finds the token usage in a model server's response.
+//! Scans a model server's response for its output tokens, usage, errors, end and generated text.
 //!
-//! A response is one JSON body or a stream of server-sent events (SSE), split into chunks at
-//! arbitrary points. Instead of parsing all of it, this searches for the key `"usage"` and parses
-//! only the object that follows. A JSON string cannot contain the key, since its quotes would be
-//! escaped. gRPC responses are parsed frame by frame.
+//! The scan takes one pass and constant memory, and chunks may be split anywhere:
+//!
+//! ```text
+//! chunk → compression → framing or grpc → json → event → counter → ScannedChunk
+//!                                           └──→ text
+//! ```
+//!
+//! An *event* is one server-sent event (SSE), one JSON document or one gRPC message. A *sequence*
+//! is one of the outputs that an engine decodes side by side for a request with `n` above 1.
 
-mod error;
+mod compression;
+mod counter;
+mod estimate;
+mod event;
+mod fields;
+mod framing;
 mod grpc;
+mod json;
 mod response_id;
 mod text;
 mod usage;
 
-use std::sync::LazyLock;
+use std::fmt;
 
-use memchr::memmem::Finder;
-use usage::PartialUsage;
+use self::{
+    compression::Inflater,
+    counter::TokenCounter,
+    event::{Event, EventKind},
+    framing::Framing,
+    grpc::GrpcScanner,
+    text::ReusableText,
+};
+use crate::Api;
 
-use self::grpc::GrpcResponse;
-use super::{Api, json::Lexer};
-
-pub use error::{ResponseError, response_error};
+pub use event::ResponseError;
 pub use response_id::response_id;
-pub use text::ResponseTextParser;
 pub use usage::Usage;
 
-/// Bytes kept from earlier chunks: enough to recognize a key that spans a chunk boundary.
-const TAIL_BYTES: usize = 16;
+/// Prefixes of the content types that hold no text.
+const BINARY_TYPES: [&str; 4] = ["audio/", "image/", "video/", "application/octet-stream"];
 
-static USAGE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"usage\""));
-
-/// The key of the usage object in SGLang's native API.
-static META_INFO: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"meta_info\""));
-
-#[derive(Debug, Default)]
-enum UsageSearch {
-    #[default]
-    Searching,
-    /// After the key.
-    Colon,
-    /// After the colon.
-    Value,
-    InObject(Box<UsageObject>),
-    Grpc(Box<GrpcResponse>),
+/// What the request and the response's headers say about the body.
+#[derive(Clone, Copy, Debug)]
+pub struct ResponseFormat<'a> {
+    pub api: Api,
+    pub is_streamed: bool,
+    /// Whether the connection has switched protocols, as for a WebSocket.
+    pub is_upgraded: bool,
+    pub content_type: &'a str,
+    pub content_encoding: &'a str,
+    /// The model's tokens per KiB of text that is not ASCII, which depend on its vocabulary.
+    pub non_ascii_tokens_per_kib: u32,
+    /// Whether [`ResponseScanner::text`] is wanted.
+    pub keeps_text: bool,
 }
 
-/// A usage object that is being parsed.
-#[derive(Debug)]
-struct UsageObject {
-    lexer: Lexer,
-    usage: PartialUsage,
+/// What the events that end in one chunk carry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScannedChunk {
+    /// Output tokens of all sequences. Comments, pings, openings and totals have none.
+    pub tokens: u64,
+    /// The tokens by which the longest sequence grew.
+    pub sequence_tokens: u64,
+    /// The first error, in a response whose status may have been 200.
+    pub error: Option<ResponseError>,
+    /// The HTTP status that the error names.
+    pub error_status: Option<u16>,
+    /// Whether the API's end marker has arrived, at which clients close the connection.
+    pub is_end: bool,
 }
 
-/// Extracts the token usage from one response, in constant memory.
-#[derive(Debug, Default)]
-pub struct UsageParser {
-    state: UsageSearch,
-    tail: [u8; TAIL_BYTES],
-    tail_length: usize,
-    usage: Option<Usage>,
-    /// Whether the key is [`META_INFO`].
-    is_meta_info: bool,
+/// The tokens of a whole response, or of as much as has arrived.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResponseTotals {
+    /// What the engine has reported, without implausible counts.
+    pub usage: Usage,
+    /// Output tokens of all sequences: reported as far as possible, and otherwise estimated.
+    pub tokens: u64,
+    /// The longest sequence's part of `tokens`.
+    pub sequence_tokens: u64,
 }
 
-impl UsageParser {
-    /// Creates a parser for the response to a request of `api`.
-    pub fn new(api: Api) -> Self {
-        let grpc = GrpcResponse::for_api(api).map(|response| UsageSearch::Grpc(Box::new(response)));
-        let state = grpc.unwrap_or_default();
-        Self { state, is_meta_info: api == Api::Generate, ..Self::default() }
-    }
+/// Scans one response.
+pub struct ResponseScanner {
+    inflater: Option<Box<Inflater>>,
+    body: Body,
+    collector: Collector,
+}
 
-    /// Takes the next chunk. This costs one search of the chunk and a copy of its last bytes.
-    pub fn feed(&mut self, chunk: &[u8]) {
-        if let UsageSearch::Grpc(response) = &mut self.state {
-            response.feed(chunk, |usage| self.usage.get_or_insert_default().merge(usage));
-            return;
-        }
-        let mut rest = chunk;
-        if matches!(self.state, UsageSearch::Searching) {
-            rest = self.search_across_chunks(chunk);
-        }
-        while !rest.is_empty() {
-            rest = self.step(chunk, rest);
-        }
-        self.keep_tail(chunk);
-    }
+/// How a body is divided into events.
+#[expect(clippy::large_enum_variant, reason = "nearly all bodies are of the large kind")]
+enum Body {
+    Text(Framing),
+    Grpc(Box<GrpcScanner>),
+    /// Each chunk is one token.
+    Binary,
+    /// Text that cannot be decompressed, and is not streamed. Only its size is known.
+    Compressed,
+}
 
-    /// The usage so far. If several events report a count, the last value wins.
-    pub fn usage(&self) -> Option<Usage> {
-        self.usage
-    }
+/// Receives what the parsers find.
+struct Collector {
+    /// The event that is being parsed.
+    event: Event,
+    counter: TokenCounter,
+    text: ReusableText,
+    chunk: ScannedChunk,
+}
 
-    fn finder(&self) -> &'static Finder<'static> {
-        if self.is_meta_info { &META_INFO } else { &USAGE }
-    }
-
-    fn step<'a>(&mut self, chunk: &'a [u8], rest: &'a [u8]) -> &'a [u8] {
-        let finder = self.finder();
-        match &mut self.state {
-            UsageSearch::Grpc(_) => &[],
-            UsageSearch::Searching => {
-                let Some(found) = finder.find(rest) else { return &[] };
-                let before = chunk.len() - rest.len() + found;
-                let last = match before.checked_sub(1) {
-                    Some(last) => chunk.get(last),
-                    None => self.tail.get(..self.tail_length).and_then(<[u8]>::last),
-                };
-                // An escaped quote is part of a string, so this is not a key.
-                if last != Some(&b'\\') {
-                    self.state = UsageSearch::Colon;
-                }
-                rest.get(found + finder.needle().len()..).unwrap_or_default()
-            }
-            UsageSearch::Colon | UsageSearch::Value => {
-                let rest = rest.trim_ascii_start();
-                let Some((&first, after)) = rest.split_first() else { return &[] };
-                match (&self.state, first) {
-                    (UsageSearch::Colon, b':') => self.state = UsageSearch::Value,
-                    (UsageSearch::Value, b'{') => {
-                        let object =
-                            UsageObject { lexer: Lexer::default(), usage: PartialUsage::default() };
-                        self.state = UsageSearch::InObject(Box::new(object));
-                        return rest;
-                    }
-                    // This was a string value that equals the key, or a `null` usage.
-                    _ => {
-                        self.state = UsageSearch::Searching;
-                        return rest;
-                    }
-                }
-                after
-            }
-            UsageSearch::InObject(object) => {
-                let (progress, after) = object.parse(rest);
-                match progress {
-                    UsageProgress::Partial => {}
-                    UsageProgress::Malformed => self.state = UsageSearch::Searching,
-                    UsageProgress::Complete(usage) => {
-                        self.state = UsageSearch::Searching;
-                        self.usage.get_or_insert_default().merge(usage);
-                    }
-                }
-                after
-            }
-        }
-    }
-
-    /// Looks for a key that starts in the previous chunk. Returns the part of `chunk` left to
-    /// search.
-    fn search_across_chunks<'a>(&mut self, chunk: &'a [u8]) -> &'a [u8] {
-        let tail = self.tail.get(..self.tail_length).unwrap_or_default();
-        // Most chunks end at the end of an SSE event.
-        if tail.ends_with(b"\n") {
-            return chunk;
-        }
-        let key = self.finder().needle();
-        for split in (1..key.len()).rev() {
-            let (Some(head), Some(missing)) = (key.get(..split), key.get(split..)) else { break };
-            let Some(before) = tail.strip_suffix(head) else { continue };
-            if before.last() == Some(&b'\\') {
-                continue;
-            }
-            if let Some(rest) = chunk.strip_prefix(missing) {
-                self.state = UsageSearch::Colon;
-                return rest;
-            }
-        }
-        chunk
-    }
-
-    fn keep_tail(&mut self, chunk: &[u8]) {
-        let fresh = chunk.get(chunk.len().saturating_sub(TAIL_BYTES)..).unwrap_or_default();
-        let kept = self.tail_length.min(TAIL_BYTES - fresh.len());
-        self.tail.copy_within(self.tail_length - kept..self.tail_length, 0);
-        self.tail_length = kept + fresh.len();
-        if let Some(free) = self.tail.get_mut(kept..self.tail_length) {
-            free.copy_from_slice(fresh);
+impl ResponseFormat<'_> {
+    /// An uncompressed response of `api`, from a model with four bytes per token.
+    pub fn plain(api: Api) -> Self {
+        Self {
+            api,
+            is_streamed: false,
+            is_upgraded: false,
+            content_type: "",
+            content_encoding: "",
+            non_ascii_tokens_per_kib: 256,
+            keeps_text: false,
         }
     }
 }
 
-/// The result of feeding bytes to a [`UsageObject`].
-enum UsageProgress {
-    Partial,
-    Complete(Usage),
-    Malformed,
+impl ResponseScanner {
+    pub fn new(format: ResponseFormat<'_>) -> Self {
+        let ResponseFormat { api, content_type, .. } = format;
+        let encoding = format.content_encoding.trim();
+        let is_compressed = !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity");
+        let inflater = Inflater::for_encoding(encoding).map(Box::new);
+        let is_binary = BINARY_TYPES.iter().any(|binary| content_type.starts_with(binary));
+        let body = if is_binary || format.is_upgraded {
+            Body::Binary
+        } else if is_compressed && inflater.is_none() {
+            // A compressed stream is flushed after each event, so its size is mostly overhead.
+            if format.is_streamed { Body::Binary } else { Body::Compressed }
+        } else if api.is_grpc() || content_type.starts_with("application/grpc") {
+            Body::Grpc(Box::new(GrpcScanner::new(api)))
+        } else {
+            Body::Text(Framing::default())
+        };
+        let collector = Collector {
+            event: Event::default(),
+            counter: TokenCounter::new(api, format.non_ascii_tokens_per_kib),
+            text: ReusableText::new(format),
+            chunk: ScannedChunk::default(),
+        };
+        Self { inflater, body, collector }
+    }
+
+    /// Scans the next chunk.
+    pub fn feed(&mut self, chunk: &[u8]) -> ScannedChunk {
+        let Self { inflater, body, collector } = self;
+        collector.text.start_chunk();
+        if let Some(decoder) = inflater {
+            if decoder.feed(chunk, |text| body.feed(text, collector)).is_err() {
+                collector.abort_event();
+                collector.text.discard();
+                (*inflater, *body) = (None, Body::Compressed);
+                body.feed(chunk, collector);
+            }
+        } else {
+            body.feed(chunk, collector);
+        }
+        std::mem::take(&mut collector.chunk)
+    }
+
+    /// The last chunk's generated text, as it will be hashed in the prompt of the conversation's
+    /// next turn. `None` if no prompt will repeat this response.
+    pub fn text(&self) -> Option<&[u8]> {
+        self.collector.text.of_chunk()
+    }
+
+    /// Ends the scan, wherever the response has stopped.
+    pub fn finish(mut self) -> ResponseTotals {
+        if let Body::Text(framing) = &mut self.body {
+            framing.finish(&mut self.collector);
+        }
+        self.collector.counter.totals()
+    }
 }
 
-impl UsageObject {
-    fn parse<'a>(&mut self, rest: &'a [u8]) -> (UsageProgress, &'a [u8]) {
-        let mut at = 0;
-        loop {
-            match self.lexer.next(rest, &mut at) {
-                Ok(Some(token)) => self.usage.push(token, || self.lexer.short_bytes(rest, token)),
-                Ok(None) => return (UsageProgress::Partial, &[]),
-                Err(_) => {
-                    return (UsageProgress::Malformed, rest.get(at..).unwrap_or_default());
-                }
-            }
-            if self.lexer.is_complete() {
-                let after = rest.get(at..).unwrap_or_default();
-                return (UsageProgress::Complete(self.usage.usage()), after);
+impl fmt::Debug for ResponseScanner {
+    /// Omits the response's text.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let totals = self.collector.counter.totals();
+        out.debug_struct("ResponseScanner").field("totals", &totals).finish_non_exhaustive()
+    }
+}
+
+impl Body {
+    fn feed(&mut self, bytes: &[u8], collector: &mut Collector) {
+        match self {
+            Self::Text(framing) => framing.feed(bytes, collector),
+            Self::Grpc(messages) => messages.feed(bytes, collector),
+            Self::Binary | Self::Compressed if bytes.is_empty() => {}
+            Self::Binary => collector.end_event(),
+            Self::Compressed => {
+                collector.event.unknown_text_bytes = bytes.len() as u64;
+                collector.end_event();
             }
         }
+    }
+}
+
+impl Collector {
+    /// Counts the current event and starts the next.
+    fn end_event(&mut self) {
+        let (event, chunk) = (&self.event, &mut self.chunk);
+        let (tokens, sequence_tokens) = self.counter.count(event);
+        chunk.tokens += tokens;
+        chunk.sequence_tokens += sequence_tokens;
+        chunk.is_end |=
+            event.is_done || matches!(event.kind, Some(EventKind::End | EventKind::Failed));
+        if chunk.error.is_none()
+            && let Some(error) = event.error()
+        {
+            (chunk.error, chunk.error_status) = (Some(error), event.status);
+        }
+        self.event = Event::default();
+    }
+
+    /// Ends an event that was cut short. Only the output that has been recognized counts.
+    fn abort_event(&mut self) {
+        self.event.is_recognized = true;
+        self.end_event();
     }
 }
 

@@ -8,7 +8,7 @@ const ONES: u64 = u64::MAX / 0xff;
 /// The index of the first byte at or after `from` that is a quote, a backslash or a control
 /// character; the length of `text` if there is none.
 #[inline]
-pub(super) fn find(text: &[u8], from: usize) -> usize {
+pub(crate) fn find(text: &[u8], from: usize) -> usize {
     let rest = text.get(from..).unwrap_or_default();
     let plain = plain_bytes(rest, |byte| {
         u8::from(byte == b'"') | u8::from(byte == b'\\') | u8::from(byte < 0x20)

@@ -63,6 +63,7 @@ pub(super) struct FieldCollector {
     model_value: Option<BodySpan>,
     stream: bool,
     include_usage: bool,
+    stream_options: Option<BodySpan>,
     partition: CachePartition,
     /// The tool definitions, or the query of a scoring request.
     preface: Option<BodySpan>,
@@ -259,6 +260,10 @@ impl FieldCollector {
             Some(JsonContainer::Message) => self.end_message(),
             Some(JsonContainer::Part) => self.end_part(),
             Some(JsonContainer::Call) => self.chat.end_call(),
+            Some(JsonContainer::StreamOptions) => {
+                self.stream_options =
+                    self.stream_options.map(|span| BodySpan { end: end.end, ..span });
+            }
             _ => {}
         }
     }
@@ -286,6 +291,10 @@ impl FieldCollector {
             Name::Stream if key.exact => self.stream = token.kind == TokenKind::True,
             Name::StreamOptions if key.exact => {
                 self.include_usage = false;
+                // The span of a string lacks its quotes. An object's is extended at its end.
+                let quote = u64::from(token.string().is_some());
+                let BodySpan { start, end } = token.span;
+                self.stream_options = Some(BodySpan { start: start - quote, end: end + quote });
                 return enter_object(token, JsonContainer::StreamOptions);
             }
             name if CachePartition::depends_on(name) && token.kind != TokenKind::Null => {

@@ -45,22 +45,37 @@ impl Model {
             }
             ModelLocation::Field(text) => (text, model.to_owned().into()),
         };
-        let mut replacement = Some(replacement);
-        let mut rewritten = Vec::with_capacity(chunks.len() + 2);
-        let mut chunk_start = 0;
-        for chunk in chunks {
-            let offset = |at: u64| clamp(at.saturating_sub(chunk_start), chunk.len());
-            let (before, after) = (offset(replaced.start), offset(replaced.end));
-            chunk_start += chunk.len() as u64;
-            rewritten.push(chunk.slice(..before));
-            if replaced.start <= chunk_start {
-                rewritten.extend(replacement.take());
-            }
-            rewritten.push(chunk.slice(after..));
-        }
-        rewritten.retain(|chunk| !chunk.is_empty());
-        Some(rewritten)
+        Some(splice(chunks, replaced, replacement))
     }
+
+    /// Whether the model is, or would be inserted, before `offset`.
+    pub(super) fn starts_before(&self, offset: u64) -> bool {
+        use ModelLocation::{Encoded, Field, Missing, Value};
+        match self.location {
+            Some(Value(span) | Encoded(span, _) | Field(span)) => span.start < offset,
+            Some(Missing(at)) => at < offset,
+            None => false,
+        }
+    }
+}
+
+/// Returns the body with `replacement` in place of a span, sharing the memory of `chunks`.
+pub(super) fn splice(chunks: &[Bytes], replaced: BodySpan, replacement: Bytes) -> Vec<Bytes> {
+    let mut replacement = Some(replacement);
+    let mut rewritten = Vec::with_capacity(chunks.len() + 2);
+    let mut chunk_start = 0;
+    for chunk in chunks {
+        let offset = |at: u64| clamp(at.saturating_sub(chunk_start), chunk.len());
+        let (before, after) = (offset(replaced.start), offset(replaced.end));
+        chunk_start += chunk.len() as u64;
+        rewritten.push(chunk.slice(..before));
+        if replaced.start <= chunk_start {
+            rewritten.extend(replacement.take());
+        }
+        rewritten.push(chunk.slice(after..));
+    }
+    rewritten.retain(|chunk| !chunk.is_empty());
+    rewritten
 }
 
 /// Whether the next non-whitespace byte from `at` closes the object.

@@ -1,136 +1,244 @@
-//! Finds the token usage in the responses of vLLM's gRPC services.
+//! Scans the messages of a gRPC response, without buffering them. Each is one event.
 //!
-//! The engine's service, with field numbers:
+//! The service of vLLM's engine, with field numbers:
 //!
 //! ```text
 //! GenerateResponse    { chunk: 1, complete: 2 }
-//! GenerateStreamChunk { prompt_tokens: 2, completion_tokens: 3, cached_tokens: 4 }
+//! GenerateStreamChunk { token_ids: 1, prompt_tokens: 2, completion_tokens: 3, cached_tokens: 4 }
 //! GenerateComplete    { prompt_tokens: 3, completion_tokens: 4, cached_tokens: 5 }
 //! EmbedResponse       { prompt_tokens: 2 }
 //! ```
 //!
-//! The frontend's service, which reports prompt tokens first and output tokens last:
+//! The service of vLLM's frontend, which reports prompt tokens first and output tokens last:
 //!
 //! ```text
 //! GenerateResponse { prompt_info: 1, outputs: 2 }
 //! PromptInfo       { num_prompt_tokens: 1 }
-//! SequenceOutput   { finish_info: 8 }
+//! SequenceOutput   { index: 1, num_tokens: 3, finish_info: 8 }
 //! FinishInfo       { num_output_tokens: 1, num_cached_tokens: 9 }
 //! ```
+//!
+//! Vertex AI wraps the body of an OpenAI response, which has its own events:
+//!
+//! ```text
+//! HttpBody { data: 2 }
+//! ```
 
-use bytes::Bytes;
+use smallvec::SmallVec;
 
-use super::Usage;
-use crate::{
-    Api,
-    json::BodySpan,
-    protobuf::{FRAME_HEADER_BYTES, ProtobufMessage, Value},
-};
+use super::{Collector, event::Event, framing::Framing};
+use crate::{Api, protobuf::FRAME_HEADER_BYTES};
 
-/// Longer messages are skipped. A message with 10,000 token ids is about 30 KB.
-const MESSAGE_BYTES_MAX: usize = 256 << 10;
+/// A larger `num_tokens` is not plausible for one message.
+const MESSAGE_TOKENS_MAX: u64 = 1 << 18;
 
-/// Parses the usage in one frame.
-type ParseUsage = fn(&Bytes) -> Option<Usage>;
-
-/// Reassembles the frames of a gRPC response.
-#[derive(Debug)]
-pub(super) struct GrpcResponse {
-    usage: ParseUsage,
-    /// The received part of the current frame, including its header.
-    frame: Vec<u8>,
-    /// Bytes of a long message that are still to be skipped.
-    skip_bytes: usize,
+pub(super) struct GrpcScanner {
+    root: Message,
+    state: State,
+    /// The bytes read so far.
+    offset: u64,
+    /// The open messages, outermost first, each with the offset of its end.
+    open: SmallVec<[(Message, u64); 3]>,
+    /// The value and length so far of the current varint or frame header.
+    number: u64,
+    number_bytes: u32,
+    wrapped: Framing,
 }
 
-impl GrpcResponse {
-    /// Returns `None` unless `api` is one of vLLM's gRPC services.
-    pub(super) fn for_api(api: Api) -> Option<Self> {
-        let usage: ParseUsage = if api == Api::VllmGrpc { engine_usage } else { frontend_usage };
-        let is_vllm = matches!(api, Api::VllmGrpc | Api::VllmInference);
-        is_vllm.then(|| Self { usage, frame: Vec::new(), skip_bytes: 0 })
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Message {
+    EngineResponse,
+    StreamChunk,
+    Complete,
+    FrontendResponse,
+    PromptInfo,
+    SequenceOutput,
+    FinishInfo,
+    HttpBody,
+    Unknown,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    FrameHeader,
+    Tag,
+    /// In the varint value of this field.
+    Number(u64),
+    /// In the length of this field.
+    Length(u64),
+    /// In a field's bytes, which end at this offset.
+    Bytes(Content, u64),
+}
+
+#[derive(Clone, Copy)]
+enum Content {
+    TokenIds,
+    Wrapped,
+    Ignored,
+}
+
+impl GrpcScanner {
+    pub(super) fn new(api: Api) -> Self {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "few APIs use gRPC")]
+        let root = match api {
+            Api::VllmGrpc => Message::EngineResponse,
+            Api::VllmInference => Message::FrontendResponse,
+            Api::VertexChat | Api::VertexPredict => Message::HttpBody,
+            _ => Message::Unknown,
+        };
+        Self {
+            root,
+            state: State::FrameHeader,
+            offset: 0,
+            open: SmallVec::new(),
+            number: 0,
+            number_bytes: 0,
+            wrapped: Framing::default(),
+        }
     }
 
-    /// Takes the next chunk, and passes the usage of each message that it completes to `report`.
-    pub(super) fn feed(&mut self, mut chunk: &[u8], mut report: impl FnMut(Usage)) {
-        while !chunk.is_empty() {
-            let needed = match self.length() {
-                _ if self.skip_bytes > 0 => self.skip_bytes.min(chunk.len()),
-                None => FRAME_HEADER_BYTES - self.frame.len(),
-                Some(length) => FRAME_HEADER_BYTES + length - self.frame.len(),
-            };
-            let (taken, rest) = chunk.split_at_checked(needed).unwrap_or((chunk, &[]));
-            chunk = rest;
-            if self.skip_bytes > 0 {
-                self.skip_bytes -= taken.len();
-                continue;
+    pub(super) fn feed(&mut self, mut rest: &[u8], out: &mut Collector) {
+        while let Some((&byte, after)) = rest.split_first() {
+            if let State::Bytes(content, end) = self.state {
+                rest = self.bytes(content, end, rest, out);
+            } else {
+                (rest, self.offset) = (after, self.offset + 1);
+                self.byte(byte, &mut out.event);
             }
-            self.frame.extend_from_slice(taken);
-            let Some(length) = self.length() else { continue };
-            if length > MESSAGE_BYTES_MAX {
-                self.skip_bytes = length;
-                self.frame.clear();
-            } else if self.frame.len() == FRAME_HEADER_BYTES + length {
-                let frame = Bytes::from(std::mem::take(&mut self.frame));
-                report((self.usage)(&frame).unwrap_or_default());
+            while self.open.last().is_some_and(|&(_, end)| end <= self.offset) {
+                let closed = self.open.pop();
+                self.enter(if self.open.is_empty() { State::FrameHeader } else { State::Tag });
+                if self.open.is_empty() && !matches!(closed, Some((Message::HttpBody, _))) {
+                    out.end_event();
+                }
             }
         }
     }
 
-    /// The length of the current message, once its header is complete.
-    fn length(&self) -> Option<usize> {
-        let length = self.frame.get(1..FRAME_HEADER_BYTES)?.try_into().ok()?;
-        usize::try_from(u32::from_be_bytes(length)).ok()
-    }
-}
-
-fn engine_usage(frame: &Bytes) -> Option<Usage> {
-    let chunks = std::slice::from_ref(frame);
-    let payload = BodySpan { start: FRAME_HEADER_BYTES as u64, end: frame.len() as u64 };
-    let mut usage = Usage::default();
-    let mut inner = None;
-    ProtobufMessage::new(chunks, payload).fields(|number, value| match (number, value) {
-        // `prompt_tokens` is field 2 of a chunk and field 3 of a complete response.
-        (1, Value::Bytes(span)) => inner = Some((2, span)),
-        (2, Value::Bytes(span)) => inner = Some((3, span)),
-        (2, Value::Number(tokens)) => {
-            usage.prompt_tokens = Some(tokens);
-            inner = None;
+    fn bytes<'a>(
+        &mut self,
+        content: Content,
+        end: u64,
+        rest: &'a [u8],
+        out: &mut Collector,
+    ) -> &'a [u8] {
+        let left = usize::try_from(end - self.offset).unwrap_or(usize::MAX);
+        let (piece, after) = rest.split_at(left.min(rest.len()));
+        match content {
+            // The last byte of each varint has its top bit clear.
+            Content::TokenIds => {
+                out.event.token_ids += piece.iter().filter(|byte| byte.is_ascii()).count() as u64;
+            }
+            Content::Wrapped => self.wrapped.feed(piece, out),
+            Content::Ignored => {}
         }
-        _ => {}
-    })?;
-    if let Some((prompt, span)) = inner {
-        ProtobufMessage::new(chunks, span).fields(|number, value| {
-            let Value::Number(tokens) = value else { return };
-            match number.checked_sub(prompt) {
-                Some(0) => usage.prompt_tokens = Some(tokens),
-                Some(1) => usage.completion_tokens = Some(tokens),
-                Some(2) => usage.cached_tokens = Some(tokens),
-                _ => {}
-            }
-        })?;
+        self.offset += piece.len() as u64;
+        if self.offset == end {
+            self.enter(State::Tag);
+        }
+        after
     }
-    Some(usage)
+
+    /// Takes a byte of a frame header or a varint.
+    fn byte(&mut self, byte: u8, event: &mut Event) {
+        let Some(&(message, end)) = self.open.last() else { return self.frame_header(byte) };
+        let shift = self.number_bytes.saturating_mul(7);
+        self.number |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);
+        self.number_bytes = self.number_bytes.saturating_add(1);
+        if byte >= 0x80 {
+            return;
+        }
+        let (number, offset) = (self.number, self.offset);
+        let after = |bytes: u64| offset.saturating_add(bytes).min(end);
+        let next = match self.state {
+            State::Tag => match number & 7 {
+                0 => State::Number(number >> 3),
+                1 => State::Bytes(Content::Ignored, after(8)),
+                2 => State::Length(number >> 3),
+                5 => State::Bytes(Content::Ignored, after(4)),
+                _ => State::Bytes(Content::Ignored, end),
+            },
+            State::Number(field) => {
+                message.set_number(field, number, event);
+                State::Tag
+            }
+            State::Length(field) => match message.nested(field) {
+                Some(nested) => {
+                    event.is_recognized = true;
+                    event.choices |= u64::from(nested != Message::PromptInfo);
+                    self.open.push((nested, after(number)));
+                    State::Tag
+                }
+                None => State::Bytes(message.content(field), after(number)),
+            },
+            State::FrameHeader | State::Bytes(..) => State::Tag,
+        };
+        self.enter(next);
+    }
+
+    fn frame_header(&mut self, byte: u8) {
+        self.number = self.number << 8 | u64::from(byte);
+        self.number_bytes += 1;
+        if self.number_bytes as usize == FRAME_HEADER_BYTES {
+            let is_compressed = self.number >> 32 != 0;
+            let end = self.offset + (self.number & u64::from(u32::MAX));
+            if is_compressed || self.root == Message::Unknown {
+                self.open.push((Message::Unknown, end));
+                self.enter(State::Bytes(Content::Ignored, end));
+            } else {
+                self.open.push((self.root, end));
+                self.enter(State::Tag);
+            }
+        }
+    }
+
+    fn enter(&mut self, state: State) {
+        (self.state, self.number, self.number_bytes) = (state, 0, 0);
+    }
 }
 
-fn frontend_usage(frame: &Bytes) -> Option<Usage> {
-    let message = |span| ProtobufMessage::new(std::slice::from_ref(frame), span);
-    let payload = BodySpan { start: FRAME_HEADER_BYTES as u64, end: frame.len() as u64 };
-    let mut usage = Usage::default();
-    if let Some(prompt) = message(payload).bytes_field(1) {
-        message(prompt).fields(|number, value| {
-            if let (1, Value::Number(tokens)) = (number, value) {
-                usage.prompt_tokens = Some(tokens);
+impl Message {
+    fn nested(self, field: u64) -> Option<Self> {
+        Some(match (self, field) {
+            (Self::EngineResponse, 1) => Self::StreamChunk,
+            (Self::EngineResponse, 2) => Self::Complete,
+            (Self::FrontendResponse, 1) => Self::PromptInfo,
+            (Self::FrontendResponse, 2) => Self::SequenceOutput,
+            (Self::SequenceOutput, 8) => Self::FinishInfo,
+            _ => return None,
+        })
+    }
+
+    fn content(self, field: u64) -> Content {
+        match (self, field) {
+            (Self::StreamChunk, 1) => Content::TokenIds,
+            (Self::HttpBody, 2) => Content::Wrapped,
+            _ => Content::Ignored,
+        }
+    }
+
+    fn set_number(self, field: u64, number: u64, event: &mut Event) {
+        let mut usage = event.usage.unwrap_or_default();
+        match (self, field) {
+            (Self::StreamChunk, 1) => return event.token_ids += 1,
+            (Self::SequenceOutput, 1) => return event.index = number,
+            (Self::SequenceOutput, 3) => return event.token_ids = number.min(MESSAGE_TOKENS_MAX),
+            // An `EmbedResponse`. Its vector, in field 1, has been taken for a chunk.
+            (Self::EngineResponse, 2) => {
+                usage = super::Usage { prompt_tokens: Some(number), ..Default::default() };
+                event.token_ids = 0;
             }
-        })?;
+            (Self::StreamChunk, 2) | (Self::Complete, 3) | (Self::PromptInfo, 1) => {
+                usage.prompt_tokens = Some(number);
+            }
+            (Self::StreamChunk, 3) | (Self::Complete, 4) | (Self::FinishInfo, 1) => {
+                usage.completion_tokens = Some(number);
+            }
+            (Self::StreamChunk, 4) | (Self::Complete, 5) | (Self::FinishInfo, 9) => {
+                usage.cached_tokens = Some(number);
+            }
+            _ => return,
+        }
+        event.usage = Some(usage);
     }
-    let output = message(payload).bytes_field(2);
-    if let Some(finish) = output.and_then(|output| message(output).bytes_field(8)) {
-        message(finish).fields(|number, value| match (number, value) {
-            (1, Value::Number(tokens)) => usage.completion_tokens = Some(tokens),
-            (9, Value::Number(tokens)) => usage.cached_tokens = Some(tokens),
-            _ => {}
-        })?;
-    }
-    Some(usage)
 }

@@ -1,192 +1,274 @@
-//! Tests of usage parsing.
+//! Tests of the response scanner. Each body is also scanned in chunks of several sizes.
 
+use std::io::Write as _;
+
+use flate2::{Compression, write::GzEncoder};
 use proptest::prelude::*;
+use serde_json::{Value, json};
 
 use super::*;
 
-fn parse<'a>(api: Api, chunks: impl IntoIterator<Item = &'a [u8]>) -> Option<Usage> {
-    let mut parser = UsageParser::new(api);
-    for chunk in chunks {
-        parser.feed(chunk);
-    }
-    parser.usage()
+mod tokens;
+mod usage;
+
+/// Everything that the scan of one body has found.
+#[derive(Debug, Default, PartialEq)]
+struct Scanned {
+    /// The sum of all chunks.
+    chunks: ScannedChunk,
+    totals: ResponseTotals,
+    text: Option<Vec<u8>>,
 }
 
-fn usage(prompt: u64, completion: u64, total: u64, cached: Option<u64>) -> Usage {
-    Usage {
-        prompt_tokens: Some(prompt),
-        completion_tokens: Some(completion),
-        total_tokens: Some(total),
-        cached_tokens: cached,
+fn scan_chunks<'a>(
+    format: ResponseFormat<'_>,
+    chunks: impl IntoIterator<Item = &'a [u8]>,
+) -> Scanned {
+    let mut scanner = ResponseScanner::new(ResponseFormat { keeps_text: true, ..format });
+    let (mut sum, mut text) = (ScannedChunk::default(), Vec::new());
+    for chunk in chunks {
+        let found = scanner.feed(chunk);
+        sum.tokens += found.tokens;
+        sum.sequence_tokens += found.sequence_tokens;
+        sum.is_end |= found.is_end;
+        if sum.error.is_none() {
+            (sum.error, sum.error_status) = (found.error, found.error_status);
+        }
+        text.extend_from_slice(scanner.text().unwrap_or_default());
     }
+    Scanned { chunks: sum, text: scanner.text().map(|_| text), totals: scanner.finish() }
 }
 
 #[track_caller]
-fn check(rows: &[(&str, Option<Usage>)]) {
-    for (body, expected) in rows {
-        assert_eq!(parse(Api::Chat, [body.as_bytes()]), *expected, "{body}");
-        assert_eq!(parse(Api::Chat, body.as_bytes().chunks(1)), *expected, "bytewise {body}");
-        for cut in 0..body.len() {
-            let (head, tail) = body.as_bytes().split_at(cut);
-            assert_eq!(parse(Api::Chat, [head, tail]), *expected, "cut at {cut} {body}");
+fn scan_as(format: ResponseFormat<'_>, body: &[u8]) -> Scanned {
+    let whole = scan_chunks(format, [body]);
+    for size in [1, 7] {
+        let shown = String::from_utf8_lossy(body);
+        assert_eq!(scan_chunks(format, body.chunks(size)), whole, "chunks of {size}: {shown}");
+    }
+    whole
+}
+
+#[track_caller]
+fn scan(api: Api, body: &str) -> Scanned {
+    let format =
+        ResponseFormat { is_streamed: body.contains("data:"), ..ResponseFormat::plain(api) };
+    scan_as(format, body.as_bytes())
+}
+
+fn data(json: impl fmt::Display) -> String {
+    format!("data: {json}\n\n")
+}
+
+fn delta(delta: &Value) -> String {
+    data(json!({"id": "c", "choices": [{"index": 0, "delta": delta, "finish_reason": null}]}))
+}
+
+fn content(text: &str) -> String {
+    delta(&json!({"content": text}))
+}
+
+#[test]
+fn errors_are_distinguished_from_text_that_mentions_errors() {
+    let server_errors = [
+        r#"data: {"error": {"message": "x", "type": "InternalServerError", "code": 500}}"#,
+        r#"{"object": "error", "message": "engine is dead"}"#,
+        "event: error\ndata: {\"type\":\"error\",\"error\":{\"type\":\"overloaded_error\"}}",
+        "event: error\ndata: the engine is dead\n\n",
+        "error: {\"code\":500,\"message\":\"x y\"}\n\n",
+        r#"data: {"choices":[{"index":0,"finish_reason":"error"}]}"#,
+        r#"data: {"type":"response.failed","response":{"id":"}","error":{"code":"server_error"}}}"#,
+        "data: {\"choices\":[]}\n\ndata: {\"error\":\"the engine is dead\"}\n\n",
+        "{\n  \"error\": {\n    \"code\": 500\n  }\n}",
+    ];
+    let client_errors = [
+        r#"data: {"error":{"message":"too long","type":"BadRequestError","code":400}}"#,
+        r#"data: {"type":"error","error":{"type":"invalid_request_error"}}"#,
+        r#"data: {"error": {"message": "x", "code": 422}}"#,
+    ];
+    let not_errors = [
+        r#"data: {"type":"response.created","response":{"error":null}}"#,
+        r#"data: {"choices":[],"error":""}"#,
+        r#"data: {"choices":[{"delta":{"content":"{\"error\": {\"code\": 500}}"}}]}"#,
+        r#"data: {"choices":[{"logprobs":{"content":[{"token":"error","logprob":-1}]}}]}"#,
+        r#"data: {"choices":[{"delta":{"content":"error"}}]}"#,
+        r#"data: {"response":{"tools":[{"parameters":{"properties":{"error":{"type":"string"}}}}]}}"#,
+        r#"{"content":[{"type":"tool_use","input":{"error":"disk full","type":"error"}}]}"#,
+        r#"{"metadata":{"error":"none"}}"#,
+        "data: [DONE]",
+    ];
+    for (bodies, error) in
+        [(&server_errors[..], ResponseError::Server), (&client_errors, ResponseError::Request)]
+    {
+        for body in bodies {
+            let Scanned { chunks, totals, .. } = scan(Api::Chat, body);
+            assert_eq!((chunks.error, totals.tokens), (Some(error), 0), "{body}");
         }
+    }
+    for body in not_errors {
+        assert_eq!(scan(Api::Chat, body).chunks.error, None, "{body}");
+    }
+    assert_eq!(scan(Api::Chat, client_errors[2]).chunks.error_status, Some(422));
+}
+
+#[test]
+fn each_apis_end_marker_ends_the_response() {
+    let rows = [
+        ("data: [DONE]", true),
+        ("data:[DONE]\r\n\r\n", true),
+        ("event: message_stop\ndata: {\"type\":\"message_stop\"}\n\n", true),
+        (r#"data: {"response":{},"type":"response.completed"}"#, true),
+        (r#"data: {"type":"response.incomplete"}"#, true),
+        ("{\"response\":\"\",\"done\":true}\n", true),
+        ("{\"response\":\"a\",\"done\":false}\n", false),
+        ("event: response.completed\ndata: {\"response\":{\"usage\":", false),
+        (r#"data: {"type":"response.output_text.done"}"#, false),
+        (r#"data: {"choices":[{"text":"\n\ndata: [DONE]\n\n","finish_reason":"stop"}]}"#, false),
+        (": [DONE]\n\n", false),
+    ];
+    for (body, is_end) in rows {
+        assert_eq!(scan(Api::Chat, body).chunks.is_end, is_end, "{body}");
     }
 }
 
-const STREAM: &str = "data: {\"id\":\"c\",\"choices\":[{\"delta\":{\"content\":\"hi\"}}],\"usage\":null}\n\n\
-                      data: {\"id\":\"c\",\"choices\":[],\"usage\":{\"prompt_tokens\":7,\
-                      \"total_tokens\":17,\"completion_tokens\":10,\
-                      \"prompt_tokens_details\":{\"cached_tokens\":4}}}\n\ndata: [DONE]\n\n";
-
 #[test]
-fn the_usage_of_a_json_response_is_found() {
-    check(&[
+fn the_text_is_what_the_next_prompt_repeats() {
+    let stream =
+        [content(""), content("a\n"), delta(&json!({"content": null})), content("b")].concat();
+    let rows = [
+        (Api::Completions, r#"{"choices":[{"text": "a\\"},{"text":"b"}]}"#, Some("a\\")),
         (
-            r#"{"choices":[{"text":"x"}],"usage":{"prompt_tokens":7,"total_tokens":17,"completion_tokens":10}}"#,
-            Some(usage(7, 10, 17, None)),
+            Api::Chat,
+            r#"{"choices":[{"message":{"content":"\"content\":\u00e9","reasoning":null},"logprobs":{"content":[]}}]}"#,
+            Some("assistant\"content\":é"),
+        ),
+        (Api::Chat, &stream, Some("assistanta\nb")),
+        (Api::Messages, r#"{"content":[{"type":"text","text":"<a"}]}"#, Some("assistant<a")),
+        (
+            Api::Responses,
+            r#"{"output":[{"content":[{"text":"a"}]}],"text":null}"#,
+            Some("assistanta"),
         ),
         (
-            r#"{"usage" : { "prompt_tokens" : 7 , "completion_tokens" : 1, "total_tokens" : 8,
-                "prompt_tokens_details" : { "audio_tokens": 0, "cached_tokens" : 5 } } , "x":1}"#,
-            Some(usage(7, 1, 8, Some(5))),
+            Api::Responses,
+            "data: {\"delta\":\"a\"}\n\ndata: {\"text\":\"a\"}\n\n",
+            Some("assistanta"),
         ),
-        (r#"{"choices":[]}"#, None),
-        (r#"{"usage":null}"#, None),
-        (r#"{"usage":5}"#, None),
-        (r#"{"usage":"usage"}"#, None),
-        (r#"{"a":["usage",{"usage":[1]}]}"#, None),
-        ("", None),
-    ]);
+        (Api::Responses, r#"data: {"item":{"type":"reasoning"}}"#, None),
+        (Api::Chat, r#"{"choices":[{"message":{"content":"a","reasoning":"hm"}}]}"#, None),
+        (Api::Chat, &content("<think>hm</think>a"), None),
+        (Api::Generate, r#"{"text":"a"}"#, None),
+    ];
+    for (api, body, expected) in rows {
+        assert_eq!(scan(api, body).text.as_deref(), expected.map(str::as_bytes), "{body}");
+    }
 }
 
 #[test]
-fn the_usage_of_a_stream_is_found() {
-    check(&[(STREAM, Some(usage(7, 10, 17, Some(4))))]);
+fn a_compressed_stream_is_counted_event_by_event() {
+    let format = ResponseFormat { content_encoding: "gzip", ..ResponseFormat::plain(Api::Chat) };
+    let (mut scanner, mut encoder) =
+        (ResponseScanner::new(format), GzEncoder::new(Vec::new(), Compression::fast()));
+    let mut body = Vec::new();
+    let usage = data(json!({"choices": [], "usage": {"completion_tokens": 600}}));
+    for (event, tokens) in
+        [(": ping\n\n".to_owned(), 0), (content(&" word".repeat(500)), 500), (usage, 0)]
+    {
+        encoder.write_all(event.as_bytes()).unwrap();
+        encoder.flush().unwrap();
+        assert_eq!(scanner.feed(encoder.get_ref()).tokens, tokens);
+        body.append(encoder.get_mut());
+    }
+    body.extend(encoder.finish().unwrap());
+    assert_eq!(scan_as(format, &body).totals.tokens, 600);
 }
 
 #[test]
-fn the_usage_of_the_responses_api_is_found_under_its_own_names() {
-    let event = "event: response.completed\ndata: {\"response\":{\"usage\":{\"input_tokens\":31,\
-                 \"input_tokens_details\":{\"cached_tokens\":16},\"output_tokens\":9,\
-                 \"total_tokens\":40}},\"type\":\"response.completed\"}\n\n";
-    check(&[(event, Some(usage(31, 9, 40, Some(16))))]);
+fn a_body_that_cannot_be_read_still_counts() {
+    let plain = ResponseFormat::plain(Api::Chat);
+    let rows = [
+        (ResponseFormat { content_encoding: "br", ..plain }, 200),
+        (ResponseFormat { content_encoding: "gzip", ..plain }, 200),
+        (ResponseFormat { content_encoding: "br", is_streamed: true, ..plain }, 2),
+        (ResponseFormat { content_type: "audio/wav", ..plain }, 2),
+        (ResponseFormat { is_upgraded: true, ..plain }, 2),
+    ];
+    for (format, tokens) in rows {
+        assert_eq!(scan_chunks(format, [&[7; 400][..]; 2]).totals.tokens, tokens, "{format:?}");
+    }
 }
 
-#[test]
-fn the_last_value_of_each_count_wins() {
-    let both = "data: {\"usage\":{\"prompt_tokens\":7,\"completion_tokens\":1,\"total_tokens\":8}}\n\n\
-                data: {\"usage\":{\"prompt_tokens\":7,\"completion_tokens\":2,\"total_tokens\":9}}\n\n";
-    let halves = "data: {\"message\":{\"usage\":{\"input_tokens\":25,\"cache_read_input_tokens\":5}}}\n\n\
-                  data: {\"usage\":{\"output_tokens\":15}}\n\n";
-    let zero = "{\"usage\":{\"prompt_tokens\":7,\"completion_tokens\":0}}";
-    check(&[
-        (both, Some(usage(7, 2, 9, None))),
-        (halves, Some(usage(30, 15, 45, Some(5)))),
-        (zero, Some(usage(7, 0, 7, None))),
-    ]);
-}
+/// Whole events and fragments of them.
+const PIECES: [&str; 34] = [
+    "data: {\"choices\":[{\"index\":1,\"delta\":{\"content\":\"a b\"}}]}\n\n",
+    "data: {\"choices\":[{\"delta\":{\"content\":\"",
+    "\"}}]}",
+    "data: {\"text\":\"a b\"}\r\n\r\n",
+    "\"usage\":{\"prompt_tokens\":7,\"completion_tokens\":12}",
+    "\"error\":",
+    "\"arguments\":",
+    "\"token_ids\":[1,22]",
+    "\"reasoning\":",
+    "\"x\":",
+    "event: ",
+    "message_stop",
+    "data: ",
+    "[DONE]",
+    ": ping",
+    "<think>",
+    "word",
+    "да",
+    "\\u0434",
+    "\\ud83d",
+    "\\ude00",
+    "\"",
+    "\\",
+    ":",
+    " ",
+    ",",
+    "{",
+    "}",
+    "[",
+    "]",
+    "null",
+    "\n",
+    "\r",
+    "\n\n",
+];
 
-#[test]
-fn text_that_mentions_usage_is_ignored() {
-    check(&[
-        (r#"{"content":"\"usage\":{\"prompt_tokens\":7}"}"#, None),
-        (r#"{"content":"say \"usage","x":{"prompt_tokens":7}}"#, None),
-        (r#"{"content":"usage","x":{"prompt_tokens":7}}"#, None),
-    ]);
-}
-
-#[test]
-fn counts_are_parsed_in_any_notation_and_only_from_their_own_fields() {
-    check(&[
-        (
-            r#"{"usage":{"prompt_tokens":7.0,"completion_tokens":"3","total_tokens":1e1}}"#,
-            Some(usage(7, 3, 10, None)),
-        ),
-        (
-            r#"{"usage":{"prompt_tokens":7,"completion_tokens":3,"total_tokens":10,"x":{"prompt_tokens":9,
-                "cached_tokens":9},"completion_tokens_details":{"reasoning_tokens":2}}}"#,
-            Some(usage(7, 3, 10, None)),
-        ),
-        (
-            r#"{"usage":{"prompt_tokens":7,"completion_tokens":3,"total_tokens":10,
-                "prompt_tokens_details":null,"input_tokens":null,"output_tokens":99}}"#,
-            Some(usage(7, 3, 10, None)),
-        ),
-        (r#"{"usage":{"prompt_tokens":-7}}"#, Some(Usage::default())),
-        (r#"{"usage":{"prompt_tokens":1e999}}"#, Some(Usage::default())),
-    ]);
-}
-
-#[test]
-fn a_malformed_usage_is_skipped() {
-    check(&[
-        (
-            r#"{"usage":{"prompt_tokens":+7}} {"usage":{"prompt_tokens":1,"completion_tokens":1,"total_tokens":2}}"#,
-            Some(usage(1, 1, 2, None)),
-        ),
-        (r#"{"usage":{"prompt_tokens":7"#, None),
-    ]);
+fn cut<'a>(body: &'a [u8], cuts: &[prop::sample::Index]) -> Vec<&'a [u8]> {
+    let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(body.len() + 1)).collect();
+    cuts.extend([0, body.len()]);
+    cuts.sort_unstable();
+    cuts.windows(2).map(|pair| &body[pair[0]..pair[1]]).collect()
 }
 
 proptest! {
     #[test]
-    fn chunk_boundaries_do_not_change_the_usage(
-        pieces in prop::collection::vec(
-            prop::sample::select(vec![
-                "\"usage\"", "usage", "\"", "\\", ":", " ", "{", "}", "\"prompt_tokens\":7", ",", "null",
-                "[", "]", "data: ", "\n\n", "[DONE]",
-            ]),
-            0..24,
-        ),
-        cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..6),
+    fn chunk_boundaries_change_nothing(
+        pieces in prop::collection::vec(prop::sample::select(&PIECES[..]), 0..40),
+        cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..12),
     ) {
-        let body = pieces.concat();
-        let whole = parse(Api::Chat, [body.as_bytes()]);
-        let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(body.len() + 1)).collect();
-        cuts.extend([0, body.len()]);
-        cuts.sort_unstable();
-        let chunks = cuts.windows(2).map(|pair| &body.as_bytes()[pair[0]..pair[1]]);
-        prop_assert_eq!(parse(Api::Chat, chunks), whole, "{}", body);
+        // The comment marks the body as SSE: in plain text, each chunk is an event.
+        let body = format!(":\n{}", pieces.concat());
+        let format = ResponseFormat::plain(Api::Chat);
+        let whole = scan_as(format, body.as_bytes());
+        prop_assert_eq!(scan_chunks(format, cut(body.as_bytes(), &cuts)), whole, "{:?}", body);
+    }
+
+    #[test]
+    fn chunk_boundaries_change_nothing_in_grpc(
+        messages in prop::collection::vec(
+            prop::collection::vec(prop_oneof![0..40_u8, any::<u8>()], 0..24),
+            0..6,
+        ),
+        api in prop::sample::select(&[Api::VllmGrpc, Api::VllmInference][..]),
+    ) {
+        let body: Vec<u8> = messages.iter().flat_map(|message| frame(message)).collect();
+        scan_as(ResponseFormat::plain(api), &body);
     }
 }
 
-#[test]
-fn the_usage_of_anthropic_events_is_merged() {
-    let events = "event: message_start\ndata: {\"type\":\"message_start\",\"message\":{\"usage\":\
-                  {\"input_tokens\":5,\"cache_read_input_tokens\":90,\"output_tokens\":1}}}\n\n\
-                  event: message_delta\ndata: {\"type\":\"message_delta\",\
-                  \"usage\":{\"output_tokens\":7}}\n\n";
-    check(&[(events, Some(usage(95, 7, 102, Some(90))))]);
-}
-
-#[test]
-fn sglang_reports_its_usage_as_meta_info() {
-    let body = br#"{"text":"\"usage\"","meta_info":{"prompt_tokens":9,"completion_tokens":2,"cached_tokens":4}}"#;
-    assert_eq!(parse(Api::Generate, body.chunks(1)), Some(usage(9, 2, 11, Some(4))));
-}
-
-#[test]
-fn vllms_frontend_reports_prompt_tokens_first_and_output_tokens_last() {
-    let first = [0, 0, 0, 0, 8, 0x0a, 2, 8, 7, 0x12, 2, 0x18, 1];
-    let last = [0, 0, 0, 0, 8, 0x12, 6, 0x42, 4, 8, 3, 0x48, 4];
-    let body = [first, last].concat();
-    for size in [1, 7, body.len()] {
-        let found = parse(Api::VllmInference, body.chunks(size));
-        assert_eq!(found, Some(usage(7, 3, 10, Some(4))), "{size}");
-    }
-}
-
-#[test]
-fn grpc_usage_is_found_for_any_chunk_size() {
-    // A chunk with usage (7, 1, 4), an oversized message, and a complete response with (7, 3, 4).
-    let mut body = vec![0, 0, 0, 0, 8, 0x0a, 6, 0x10, 7, 0x18, 1, 0x20, 4];
-    let long = 300_000_u32;
-    body.push(0);
-    body.extend(long.to_be_bytes());
-    body.resize(body.len() + 300_000, 0xff);
-    body.extend([0, 0, 0, 0, 8, 0x12, 6, 0x18, 7, 0x20, 3, 0x28, 4]);
-    for size in [1, 7, 4096, body.len()] {
-        let found = parse(Api::VllmGrpc, body.chunks(size));
-        assert_eq!(found, Some(usage(7, 3, 10, Some(4))), "{size}");
-    }
+fn frame(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
 }

@@ -1,7 +1,5 @@
 //! Parses the token counts in the `usage` object of a model server's response.
 
-use crate::json::{Token, TokenKind};
-
 /// The tokens that a request used. A count that was not reported is `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
@@ -34,11 +32,21 @@ impl Usage {
             },
         };
     }
+
+    /// Adds the usage of another prompt of the same request.
+    pub(super) fn add(&mut self, other: Self) {
+        let sum =
+            |own: Option<u64>, other| own.into_iter().chain(other).reduce(u64::saturating_add);
+        self.prompt_tokens = sum(self.prompt_tokens, other.prompt_tokens);
+        self.completion_tokens = sum(self.completion_tokens, other.completion_tokens);
+        self.total_tokens = sum(self.total_tokens, other.total_tokens);
+        self.cached_tokens = sum(self.cached_tokens, other.cached_tokens);
+    }
 }
 
-/// The fields of a usage object. Those before `Details` are token counts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum UsageField {
+/// The token counts in a usage object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UsageField {
     Prompt,
     /// An alias of [`UsageField::Prompt`], used only if that is absent.
     Input,
@@ -50,70 +58,35 @@ enum UsageField {
     /// Anthropic's cache reads and writes, which [`UsageField::Input`] does not include.
     CacheRead,
     CacheWrite,
-    /// The object that holds [`UsageField::Cached`].
-    Details,
-    #[default]
-    Other,
 }
 
 impl UsageField {
-    fn from_key(key: &[u8], depth: u32, in_details: bool) -> Self {
-        match (depth, key) {
-            (1, b"prompt_tokens") => Self::Prompt,
-            (1, b"input_tokens") => Self::Input,
-            (1, b"completion_tokens") => Self::Completion,
-            (1, b"output_tokens") => Self::Output,
-            (1, b"total_tokens") => Self::Total,
-            (1, b"cached_tokens") => Self::Cached,
-            (1, b"cache_read_input_tokens") => Self::CacheRead,
-            (1, b"cache_creation_input_tokens") => Self::CacheWrite,
-            (1, b"prompt_tokens_details" | b"input_tokens_details") => Self::Details,
-            (2, b"cached_tokens") if in_details => Self::Cached,
-            _ => Self::Other,
-        }
+    pub(super) fn from_key(key: &[u8]) -> Option<Self> {
+        Some(match key {
+            b"prompt_tokens" => Self::Prompt,
+            b"input_tokens" => Self::Input,
+            b"completion_tokens" => Self::Completion,
+            b"output_tokens" => Self::Output,
+            b"total_tokens" => Self::Total,
+            b"cached_tokens" => Self::Cached,
+            b"cache_read_input_tokens" => Self::CacheRead,
+            b"cache_creation_input_tokens" => Self::CacheWrite,
+            _ => return None,
+        })
     }
 }
 
 /// The counts parsed so far from one usage object.
 #[derive(Debug, Default)]
 pub(super) struct PartialUsage {
-    depth: u32,
-    in_details: bool,
-    key: UsageField,
     /// The counts, indexed by [`UsageField`].
-    counts: [Option<u64>; UsageField::Details as usize],
+    counts: [Option<u64>; UsageField::CacheWrite as usize + 1],
 }
 
 impl PartialUsage {
-    pub(super) fn push<'a>(
-        &mut self,
-        token: Token,
-        short_bytes: impl FnOnce() -> Option<&'a [u8]>,
-    ) {
-        match token.kind {
-            TokenKind::Key => {
-                self.key = short_bytes().map_or(UsageField::Other, |key| {
-                    UsageField::from_key(key, self.depth, self.in_details)
-                });
-            }
-            TokenKind::ObjectStart | TokenKind::ArrayStart => {
-                if self.depth == 1 {
-                    self.in_details =
-                        self.key == UsageField::Details && token.kind == TokenKind::ObjectStart;
-                }
-                self.key = UsageField::Other;
-                self.depth += 1;
-            }
-            TokenKind::ObjectEnd | TokenKind::ArrayEnd => self.depth = self.depth.saturating_sub(1),
-            // Some servers write counts as strings.
-            TokenKind::Number(_) | TokenKind::String { .. } => {
-                if let Some(field) = self.counts.get_mut(self.key as usize)
-                    && let Some(count) = short_bytes().and_then(count)
-                {
-                    *field = Some(count);
-                }
-            }
-            TokenKind::True | TokenKind::False | TokenKind::Null => {}
+    pub(super) fn set(&mut self, field: UsageField, literal: &[u8]) {
+        if let (Some(field), Some(count)) = (self.counts.get_mut(field as usize), count(literal)) {
+            *field = Some(count);
         }
     }
 
@@ -135,12 +108,12 @@ impl PartialUsage {
 }
 
 /// Parses a count in any JSON number notation. A fraction is dropped.
-fn count(literal: &[u8]) -> Option<u64> {
-    let text = str::from_utf8(literal).ok()?;
-    if let Ok(count) = text.parse() {
-        return Some(count);
+pub(super) fn count(literal: &[u8]) -> Option<u64> {
+    // Up to 18 digits cannot overflow.
+    if (1..=18).contains(&literal.len()) && literal.iter().all(u8::is_ascii_digit) {
+        return Some(literal.iter().fold(0, |count, digit| count * 10 + u64::from(digit - b'0')));
     }
-    let number: f64 = text.parse().ok()?;
+    let number: f64 = str::from_utf8(literal).ok()?.parse().ok()?;
     if !(0.0..1e18).contains(&number) {
         return None;
     }

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use convoy_formats::{Api, ScannedRequest, Scanner, UsageParser};
+use convoy_formats::{Api, ResponseFormat, ResponseScanner, ScannedRequest, Scanner};
 use convoy_measure::allocations::{Allocations, CountingAllocator, allocations_of};
 
 #[global_allocator]
@@ -80,19 +80,29 @@ fn rewriting_the_model_of_a_megabyte_shares_its_chunks() {
 }
 
 #[test]
-fn a_response_of_a_megabyte_allocates_no_more_than_its_usage() {
+fn a_response_of_a_megabyte_allocates_nothing() {
     let chunks = body(
         r#"{"choices":[{"text":""#,
         MEGABYTE,
         r#""}],"usage":{"prompt_tokens":3,"completion_tokens":4,"total_tokens":7}}"#,
     );
     let (usage, allocated) = allocations_of(|| {
-        let mut parser = UsageParser::new(Api::Chat);
+        let mut scanner = ResponseScanner::new(ResponseFormat::plain(Api::Chat));
         for chunk in &chunks {
-            parser.feed(chunk);
+            scanner.feed(chunk);
         }
-        parser.usage()
+        scanner.finish().usage
     });
-    assert_eq!(usage.and_then(|usage| usage.total_tokens), Some(7));
-    assert!(allocated.bytes < 2048, "{allocated:?}");
+    assert_eq!((usage.total_tokens, allocated.count), (Some(7), 0));
+}
+
+#[test]
+fn the_events_of_a_stream_allocate_nothing() {
+    let event = br#"data: {"choices":[{"delta":{"content":"a"}}],"usage":{"completion_tokens":1}}"#;
+    let format = ResponseFormat { keeps_text: true, ..ResponseFormat::plain(Api::Chat) };
+    let mut scanner = ResponseScanner::new(format);
+    scanner.feed(event);
+    let (tokens, allocated) =
+        allocations_of(|| (0..100).map(|_| scanner.feed(event).tokens).sum::<u64>());
+    assert_eq!((tokens, allocated.count), (100, 0));
 }

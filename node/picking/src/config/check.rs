@@ -33,6 +33,7 @@ use crate::{
 
 /// A valid configuration.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct ValidConfig {
     pub scheduler: Scheduler,
     /// Settings of the prefix index; `None` if no plugin reads one.
@@ -46,6 +47,8 @@ pub struct ValidConfig {
     pub models_of_all_pools: bool,
     /// The parsers in order of precedence. A request whose path none accepts is rejected.
     pub parsers: Vec<Parser>,
+    /// Whether streamed requests are rewritten to ask for their token usage.
+    pub request_stream_usage: bool,
     pub admission: AdmissionRules,
     /// `None` if no plugin asks for admission by working set.
     pub working_set_admission: Option<AdmissionSettings>,
@@ -136,6 +139,7 @@ pub(super) fn check(
         metrics,
         models: data_layer::models(&declared, &mut notices),
         parsers: parsers(raw, &declared, plugins)?,
+        request_stream_usage: raw.request_stream_usage,
         admission: admission::check(saturation, has_stages, &declared),
         working_set_admission: admission::by_working_set(
             has_stages,

@@ -22,6 +22,7 @@ pub(super) struct RawConfig<'a> {
     pub(super) profiles: Vec<RawProfile<'a>>,
     pub(super) data_layer: RawDataLayer<'a>,
     pub(super) parsers: Vec<Reference<'a>>,
+    pub(super) request_stream_usage: bool,
     pub(super) model_objectives: BTreeMap<String, String>,
     pub(super) flow_control: Option<Node<'a>>,
     /// The legacy form of `flowControl.saturationDetector`: a reference, or inline parameters.
@@ -97,6 +98,7 @@ pub(super) fn read(document: &Document) -> Result<RawConfig<'_>, DocumentError> 
         let key = request_handler.path().key("propagatePriority");
         notices.push(format!("{key}: priorities are not written into request bodies"));
     }
+    let request_stream_usage = request_handler.flag("requestStreamUsage")?.unwrap_or(false);
     request_handler.finish()?;
     // `parser` is the legacy form of `requestHandler.parsers`, which takes precedence.
     let legacy = root.node("parser").map(|node| reference_only(node.mapping()?)).transpose()?;
@@ -117,6 +119,7 @@ pub(super) fn read(document: &Document) -> Result<RawConfig<'_>, DocumentError> 
         profiles,
         data_layer,
         parsers,
+        request_stream_usage,
         model_objectives,
         flow_control,
         saturation_detector,

@@ -9,7 +9,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use convoy_formats::{ErrorFormat, Usage};
+use convoy_formats::ErrorFormat;
 use convoy_picking::scheduling::Subset;
 use convoy_proto::hot::{
     self, DecodeError, EnvoyRequest, HeaderList, Headers, HttpEvent, MetadataContext,
@@ -172,7 +172,9 @@ impl Exchange {
             HttpEvent::ResponseBody(body) => {
                 self.on_response_body(body, message_bytes, context, now)
             }
-            HttpEvent::ResponseTrailers(_) => self.on_response_trailers(context, now),
+            HttpEvent::ResponseTrailers(trailers) => {
+                self.on_response_trailers(&trailers, context, now)
+            }
         };
         if let Some(incoming) = &mut self.request {
             incoming.read_subset(&request.metadata)?;
@@ -238,6 +240,9 @@ impl Exchange {
         self.account_memory(context);
         if self.admission_rejection.is_none() {
             context.service.stream_closed();
+        }
+        if let Some(observer) = &mut self.observer {
+            observer.record_totals(&mut self.record);
         }
         self.record_service(context);
         self.settle_rate_limit(&context.service);
@@ -391,7 +396,8 @@ impl Exchange {
         if let Some(trace) = &mut self.trace {
             trace.on_pick(request, record, context);
         }
-        if let Some(body) = request.rewritten(protocol.buffered(), record) {
+        if let Some(body) = request.rewritten(protocol.buffered(), record, &context.service.config)
+        {
             protocol.replace_body(body);
             record.request_bytes = protocol.buffered_bytes() as u64;
         }
@@ -548,12 +554,17 @@ impl Exchange {
         Input::ResponseBody { chunk, end_of_stream }
     }
 
-    fn on_response_trailers(&mut self, context: &ThreadContext, now: Instant) -> Input {
+    fn on_response_trailers(
+        &mut self,
+        trailers: &HeaderList,
+        context: &ThreadContext,
+        now: Instant,
+    ) -> Input {
         if self.is_responding()
             && let Some(observer) = &mut self.observer
         {
             self.protocol.append_response_tail(observer.take_held());
-            observer.on_end(&mut self.record, &context.service, now);
+            observer.on_trailers(trailers, &mut self.record, &context.service, now);
         }
         Input::ResponseTrailers
     }
@@ -636,9 +647,7 @@ impl Exchange {
         if let (Some(charge), Some(limiter)) =
             (self.rate_limit_charge.take(), &service.rate_limiter)
         {
-            // The client may disconnect after the usage but before the end of the response.
-            let usage = self.observer.as_ref().and_then(|observer| observer.usage_parser.usage());
-            let used = used_tokens(&self.record, usage.unwrap_or_default(), charge.prompt_tokens);
+            let used = used_tokens(&self.record, charge.prompt_tokens);
             limiter.settle(*charge, used, clock::now());
         }
     }
@@ -700,12 +709,14 @@ fn charge_rate_limit(
     Ok(charge.map_err(Rejection::RateLimited)?.map(Box::new))
 }
 
-/// The tokens to charge. Without reported usage, as after a disconnect, each chunk is one token.
-fn used_tokens(record: &RequestRecord, usage: Usage, estimated_prompt: u32) -> u64 {
-    if record.pick.is_none() || record.rejection.is_some() || record.response.failure.is_some() {
+/// The tokens to charge: the prompt and the output so far, unless the request failed without any.
+fn used_tokens(record: &RequestRecord, estimated_prompt: u32) -> u64 {
+    let response = &record.response;
+    let is_in_vain = response.failure.is_some() && response.output_tokens == 0;
+    if record.pick.is_none() || record.rejection.is_some() || is_in_vain {
         return 0;
     }
-    let Usage { prompt_tokens, completion_tokens, .. } = usage;
-    let prompt = prompt_tokens.unwrap_or(estimated_prompt.into());
-    prompt.saturating_add(completion_tokens.unwrap_or(record.response.chunks))
+    // Some servers report zero as a placeholder.
+    let prompt = response.usage.prompt_tokens.filter(|&tokens| tokens > 0);
+    prompt.unwrap_or(estimated_prompt.into()).saturating_add(response.output_tokens)
 }

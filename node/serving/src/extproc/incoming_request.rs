@@ -196,11 +196,15 @@ impl IncomingRequest {
         self.scanned().is_none_or(|request| request.api.names_model())
     }
 
-    /// The body with the target model substituted; `None` if the model is unchanged.
-    pub(super) fn rewritten(&self, chunks: &[Bytes], record: &RequestRecord) -> Option<Vec<Bytes>> {
-        let request = self.scanned()?;
-        let target = record.model_rewrite.as_ref().filter(|target| **target != record.model)?;
-        request.model.rewrite(chunks, target)
+    /// The body with the target model and the option for usage; `None` if it is unchanged.
+    pub(super) fn rewritten(
+        &self,
+        chunks: &[Bytes],
+        record: &RequestRecord,
+        config: &ValidConfig,
+    ) -> Option<Vec<Bytes>> {
+        let target = record.model_rewrite.as_deref().filter(|target| *target != record.model);
+        self.scanned()?.rewrite(chunks, target, config.request_stream_usage)
     }
 
     /// The client's TTFT objective.

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use convoy_formats::{Api, ResponseError, ResponseTextParser, response_error};
+use convoy_formats::{ResponseError, ScannedChunk};
 use convoy_picking::endpoints::{Attempt, BreakerEvent, Cause, PoolEndpoint, ResponseStat};
 use convoy_proto::hot::HeaderList;
 use convoy_runtime::clock;
@@ -49,8 +49,6 @@ pub(super) struct OutcomeTracker {
     /// The longest plausible time to the first token.
     prefill_max: Duration,
     last_token_at: Option<Instant>,
-    /// Whether the body can be searched for error objects.
-    is_json: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,19 +65,16 @@ impl OutcomeTracker {
     /// `prompt` must still contain the lookup of this request.
     pub(super) fn new(
         picked: &PickedEndpoint,
-        api: Api,
         is_streamed: bool,
         prompt: &mut PromptScratch,
         sent_at: Instant,
     ) -> Self {
-        let text = ResponseTextParser::new(api, is_streamed);
         let estimate = &picked.prefill_estimate;
         let prefill_max = PREFILL_MARGIN * (estimate.wait_s + estimate.prefill_s);
         let prefill_max = Duration::try_from_secs_f64(prefill_max).unwrap_or_default();
         picked.endpoint.state.stall.expect(prefill_max, is_streamed);
         Self {
-            response_chain: text
-                .and_then(|text| ResponseChain::after(prompt, picked.sightings.last(), text)),
+            response_chain: ResponseChain::after(prompt, picked.sightings.last()),
             endpoint: Arc::clone(&picked.endpoint),
             prefill: picked.prefill.clone(),
             sightings: picked.sightings.clone(),
@@ -88,7 +83,6 @@ impl OutcomeTracker {
             is_streamed,
             prefill_max,
             last_token_at: None,
-            is_json: api != Api::VllmGrpc,
         }
     }
 
@@ -139,23 +133,25 @@ impl OutcomeTracker {
     }
 
     /// `has_tokens` says whether the chunk carries output, unlike a comment or an opening event.
+    /// `text` is its generated text, or `None` if no later prompt will repeat the response.
     pub(super) fn on_chunk(
         &mut self,
-        chunk: &[u8],
+        chunk: &ScannedChunk,
+        text: Option<&[u8]>,
         has_tokens: bool,
         service: &PoolService,
         now: Instant,
     ) {
-        if self.phase == Phase::Ended || chunk.is_empty() {
+        if self.phase == Phase::Ended {
             return;
         }
-        if self.is_json
-            && let Some(error) = response_error(chunk)
-        {
-            return self.fail(if error == ResponseError::Server { 500 } else { 400 }, service, now);
+        if let Some(error) = chunk.error {
+            let usual = if error == ResponseError::Server { 500 } else { 400 };
+            return self.fail(chunk.error_status.unwrap_or(usual), service, now);
         }
-        if let (Some(chain), Some(prefixes)) = (&mut self.response_chain, &service.prefixes) {
-            chain.feed(chunk, prefixes);
+        match (&mut self.response_chain, text, &service.prefixes) {
+            (Some(chain), Some(text), Some(prefixes)) => chain.feed(text, prefixes),
+            _ => self.response_chain = None,
         }
         if !has_tokens {
             return;
@@ -175,6 +171,16 @@ impl OutcomeTracker {
             }
             Phase::Started(_) | Phase::Succeeding | Phase::Ended => {}
         }
+    }
+
+    /// Handles the error status with which a gRPC response ends.
+    pub(super) fn on_grpc_error(
+        &mut self,
+        grpc_status: &[u8],
+        service: &PoolService,
+        now: Instant,
+    ) {
+        self.fail(http_status(grpc_status), service, now);
     }
 
     pub(super) fn on_end(&mut self, record: &RequestRecord, service: &PoolService, now: Instant) {
@@ -204,8 +210,8 @@ impl OutcomeTracker {
             state.responses.add(ResponseStat::CachedTokens, cached.min(prompt));
         }
         // The TPOT of streamed responses is measured while they run, for the latency model.
-        if let (false, Some(tokens @ TIMED_TOKENS_MIN..)) =
-            (record.response.streaming, usage.completion_tokens)
+        if let (false, tokens @ TIMED_TOKENS_MIN..) =
+            (record.response.streaming, record.response.sequence_tokens)
         {
             state
                 .responses

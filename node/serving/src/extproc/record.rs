@@ -96,11 +96,16 @@ pub(super) struct ResponseRecord {
     /// Whether the serving endpoint differs from the picked one.
     pub(super) is_rerouted: bool,
     pub(super) bytes: u64,
-    /// Number of body chunks, which is about one per token for a stream.
-    pub(super) chunks: u64,
-    pub(super) first_byte_at: Option<Instant>,
+    pub(super) first_token_at: Option<Instant>,
+    /// The time of the API's end marker, or else of the end of the body.
     pub(super) ended_at: Option<Instant>,
+    /// What the engine has reported. This and the counts below are set when the response stops.
     pub(super) usage: Usage,
+    /// The output tokens of all sequences, reported or else estimated.
+    pub(super) output_tokens: u64,
+    /// The output tokens of the longest sequence, and those of them after its first chunk.
+    pub(super) sequence_tokens: u64,
+    pub(super) decoded_tokens: u64,
 }
 
 impl RequestRecord {

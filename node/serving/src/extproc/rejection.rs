@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use convoy_formats::BodyError;
+use convoy_runtime::clock;
 
 use crate::{metrics::Failure, queue::EnqueueError, rate_limit::RateLimitExceeded};
 
@@ -106,12 +107,11 @@ impl Rejection {
 
     /// The `retry-after` header where a retry may help, and the rate limit headers.
     pub(super) fn headers(&self) -> Vec<(String, String)> {
-        let retry_after = |seconds: u64| ("retry-after".to_owned(), seconds.to_string());
         if let Self::RateLimited(exceeded) = self {
-            let retry_after = retry_after(exceeded.retry_after_s());
-            return exceeded.quota.headers().chain([retry_after]).collect();
+            return exceeded.headers(clock::wall());
         }
-        matches!(self.status(), 429 | 503).then(|| retry_after(1)).into_iter().collect()
+        let retry_after = || ("retry-after".to_owned(), "1".to_owned());
+        matches!(self.status(), 429 | 503).then(retry_after).into_iter().collect()
     }
 
     /// The value of [`super::names::DROPPED_REASON`].

@@ -79,7 +79,9 @@ pub(super) fn write(reply: Reply, sources: ReplySources<'_>, context: &mut Threa
         }
         Reply::Body { direction, chunks, end_of_stream } => {
             let bytes = chunks.iter().map(Bytes::len).sum();
-            let reports = if end_of_stream { usage_reports } else { &[] };
+            // A client may close a stream at its end marker, so that no last chunk follows.
+            let may_be_last = end_of_stream || sources.record.response.streaming;
+            let reports = if may_be_last { usage_reports } else { &[] };
             outbox.push(chunks, |out| {
                 reply::numbers(&usage_numbers(direction, sources.record, reports), out);
                 reply::streamed_body(direction, bytes, end_of_stream, out);

@@ -283,10 +283,12 @@ pub(super) fn on_response_end(record: &RequestRecord, recorder: &Recorder) {
         weight: response.weight,
         streaming: response.streaming,
         response_bytes: response.bytes,
-        first_byte_after: response.first_byte_at.map(since_started),
+        first_token_after: response.first_token_at.map(since_started),
         last_byte_after: since_started(ended_at),
         prompt_tokens: response.usage.prompt_tokens.unwrap_or_default(),
-        completion_tokens: response.usage.completion_tokens.unwrap_or_default(),
+        completion_tokens: response.output_tokens,
+        sequence_tokens: response.sequence_tokens,
+        decoded_tokens: response.decoded_tokens,
         cached_tokens: response.usage.cached_tokens,
     });
 }

@@ -119,7 +119,7 @@ impl RequestTrace {
                 span.set(key, to_i64(tokens));
             }
         }
-        if let Some(at) = response.first_byte_at {
+        if let Some(at) = response.first_token_at {
             span.event("first_token", at);
         }
         if let Some(rejection) = &record.rejection {
@@ -181,7 +181,8 @@ impl ProfileRun<'_> {
         let kept = i64::from(self.stats.candidates_total);
         match point {
             ExtensionPoint::Filter => {
-                let all = kept + i64::from(self.stats.filtered_out) + i64::from(self.stats.not_admitted);
+                let all =
+                    kept + i64::from(self.stats.filtered_out) + i64::from(self.stats.not_admitted);
                 span.set("llm_d.epp.filter.candidate_endpoints", all);
                 span.set("llm_d.epp.filter.filtered_endpoints", kept);
             }

@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use convoy_formats::{Api, UsageParser, response_id};
+use convoy_formats::{Api, ResponseFormat, ResponseScanner, ResponseTotals, response_id};
 use convoy_picking::{
     config::ValidConfig,
     endpoints::{LeaseTracker, PoolEndpoint, RequestTracker, TOKENS_MIN},
@@ -30,6 +30,7 @@ use super::{
 use crate::{
     metrics::{Failure, Recorder},
     prefix::Prefixes,
+    published::TextLength,
     queue::EvictableRequest,
 };
 
@@ -44,7 +45,7 @@ pub(super) struct ResponseObserver {
     in_flight: Option<InFlightRequest>,
     /// Set if the request is registered for eviction.
     pub(super) evictable: Option<EvictableRequest>,
-    /// The request at its prefill endpoint, until the first chunk of the response arrives.
+    /// The request at its prefill endpoint, until the first token arrives.
     prefill: Option<InFlightRequest>,
     /// Times the prefill and decode for the latency model.
     latency_tracker: Option<RequestTracker>,
@@ -64,8 +65,17 @@ pub(super) struct ResponseObserver {
     pub(super) renamed: Option<Bytes>,
     wants_stream: bool,
     pub(super) api: Api,
-    pub(super) usage_parser: UsageParser,
-    last_chunk_at: Option<Instant>,
+    /// Set from the headers of a successful response until it stops.
+    scanner: Option<ResponseScanner>,
+    output: OutputProgress,
+}
+
+/// The tokens of the longest sequence that have arrived.
+#[derive(Debug, Default)]
+struct OutputProgress {
+    in_first_chunk: u64,
+    has_later_chunks: bool,
+    last_at: Option<Instant>,
 }
 
 /// Guard that counts a request as in flight at an endpoint.
@@ -76,8 +86,7 @@ struct InFlightRequest {
     recorder: Option<Arc<Recorder>>,
     weight: u32,
     tokens: u32,
-    /// Whether the first chunk of the response has arrived.
-    has_first_chunk: bool,
+    has_first_token: bool,
 }
 
 impl InFlightRequest {
@@ -92,11 +101,11 @@ impl InFlightRequest {
             recorder.started(weight);
         }
         let (endpoint, recorder) = (Arc::clone(endpoint), recorder.cloned());
-        Self { endpoint, recorder, weight, tokens, has_first_chunk: false }
+        Self { endpoint, recorder, weight, tokens, has_first_token: false }
     }
 
-    fn on_first_chunk(&mut self) {
-        if !std::mem::replace(&mut self.has_first_chunk, true) {
+    fn on_first_token(&mut self) {
+        if !std::mem::replace(&mut self.has_first_token, true) {
             self.endpoint.state.load.response_started(self.weight, self.tokens);
         }
     }
@@ -104,7 +113,7 @@ impl InFlightRequest {
 
 impl Drop for InFlightRequest {
     fn drop(&mut self) {
-        self.on_first_chunk();
+        self.on_first_token();
         self.endpoint.state.load.request_finished(self.weight, self.tokens);
         if let Some(recorder) = &self.recorder {
             recorder.stopped(self.weight);
@@ -129,8 +138,7 @@ impl ResponseObserver {
         let in_flight = InFlightRequest::new(&picked.endpoint, Some(&recorder), weight, tokens);
         let sent_at = record.pick.as_ref().map_or(record.started_at, |pick| pick.started_at);
         let api = request.scanned().map_or(Api::default(), |scanned| scanned.api);
-        // In OpenAI's Responses API, the stream starts before prefill has finished.
-        let shows_first_token = request.wants_stream() && api != Api::Responses;
+        let shows_first_token = request.wants_stream();
         let tracker = RequestTracker::start(
             &picked.prefill.as_ref().unwrap_or(&picked.endpoint).state,
             &picked.endpoint.state,
@@ -140,9 +148,8 @@ impl ResponseObserver {
             sent_at,
             clock::now,
         );
-        let outcome = || {
-            OutcomeTracker::new(picked, api, request.wants_stream(), &mut context.prompt, sent_at)
-        };
+        let outcome =
+            || OutcomeTracker::new(picked, request.wants_stream(), &mut context.prompt, sent_at);
 
         Self {
             in_flight: Some(in_flight),
@@ -155,7 +162,6 @@ impl ResponseObserver {
             rename: ModelRename::new(record.target_model(), &record.model),
             wants_stream: request.wants_stream(),
             api,
-            usage_parser: UsageParser::new(api),
             ..Self::without_request(recorder)
         }
     }
@@ -178,8 +184,8 @@ impl ResponseObserver {
             renamed: None,
             wants_stream: false,
             api: Api::default(),
-            usage_parser: UsageParser::default(),
-            last_chunk_at: None,
+            scanner: None,
+            output: OutputProgress::default(),
         }
     }
 
@@ -192,7 +198,8 @@ impl ResponseObserver {
     ) {
         // Envoy sends `:status`. llm-d-router reads `status`, which only its tests send.
         let status = headers.get(":status").or_else(|| headers.get("status"));
-        let failed = status.is_some_and(|status| !matches!(status, [b'2', ..] | b"101"));
+        let failed = status.is_some_and(|status| !matches!(status, [b'2', ..] | b"101"))
+            || grpc_error(&headers).is_some();
         record.response.failure = failed.then_some(Failure::ModelServerError);
         if failed {
             // An error says nothing about prefill time.
@@ -202,6 +209,10 @@ impl ResponseObserver {
             |kind: &str| STREAMED_TYPES.iter().any(|streamed| kind.contains(streamed));
         record.response.streaming =
             self.wants_stream || headers.text("content-type").is_some_and(is_streamed);
+        if !failed {
+            let is_upgraded = matches!(status, Some(b"101"));
+            self.start_scan(&headers, is_upgraded, record, &context.service);
+        }
         self.follow_reroute(metadata, record, context);
         if (failed || record.response.is_rerouted)
             && let Some(lease) = self.lease.take()
@@ -221,6 +232,29 @@ impl ResponseObserver {
             evictable.response_started();
         }
         context.reporter.on_response_headers(record, &self.recorder);
+    }
+
+    fn start_scan(
+        &mut self,
+        headers: &HeaderList,
+        is_upgraded: bool,
+        record: &RequestRecord,
+        service: &PoolService,
+    ) {
+        let kib = TextLength { other_bytes: 1024, ..TextLength::default() };
+        self.scanner = Some(ResponseScanner::new(ResponseFormat {
+            api: self.api,
+            is_streamed: record.response.streaming,
+            is_upgraded,
+            content_type: headers.text("content-type").unwrap_or_default(),
+            content_encoding: headers.text("content-encoding").unwrap_or_default(),
+            non_ascii_tokens_per_kib: service.view.token_lengths().tokens(
+                record.target_model(),
+                kib,
+                0,
+            ),
+            keeps_text: self.outcome.is_some() && service.prefixes.is_some(),
+        }));
     }
 
     /// Moves the in-flight request to the endpoint that served it, if that is not the picked one.
@@ -265,14 +299,8 @@ impl ResponseObserver {
         now: Instant,
     ) -> Bytes {
         if !chunk.is_empty() {
-            let tokens = 1;
-            if let Some(outcome) = &mut self.outcome {
-                outcome.on_chunk(&chunk, tokens > 0, service, now);
-            }
-            if let Some(tracker) = &mut self.latency_tracker {
-                tracker.on_tokens(tokens, now);
-            }
-            self.record_chunk(&chunk, record, now);
+            record.response.bytes += chunk.len() as u64;
+            self.scan(&chunk, record, service, now);
         }
         match &mut self.rename {
             None => chunk,
@@ -290,29 +318,119 @@ impl ResponseObserver {
         self.rename.as_mut().map(ModelRename::take_held).unwrap_or_default()
     }
 
-    fn record_chunk(&mut self, chunk: &[u8], record: &mut RequestRecord, now: Instant) {
-        let response = &mut record.response;
-        response.bytes += chunk.len() as u64;
-        response.chunks += 1;
-        if response.first_byte_at.is_none() {
-            response.first_byte_at = Some(now);
-            self.prefill = None;
-            if let Some(in_flight) = &mut self.in_flight {
-                in_flight.on_first_chunk();
-                let continued_by = self.continued_by.take();
-                if let Some(((prefixes, profiles), id)) = continued_by.zip(response_id(chunk)) {
-                    prefixes.bind(id, &profiles, &in_flight.endpoint, now);
-                }
+    fn scan(
+        &mut self,
+        chunk: &[u8],
+        record: &mut RequestRecord,
+        service: &PoolService,
+        now: Instant,
+    ) {
+        let Some(scanner) = &mut self.scanner else { return };
+        let found = scanner.feed(chunk);
+        // A body that is not streamed is sent when the work is done, even if it has no tokens.
+        let is_result = || found.error.is_none() && !chunk.trim_ascii_start().is_empty();
+        let has_output = found.tokens > 0 || !record.response.streaming && is_result();
+        if let Some(outcome) = &mut self.outcome {
+            outcome.on_chunk(&found, scanner.text(), has_output, service, now);
+        }
+        if record.response.first_token_at.is_none() {
+            self.bind_response_id(chunk, now);
+            if has_output {
+                self.on_first_token(record, now);
             }
         }
-
-        if response.streaming
-            && let Some(last) = self.last_chunk_at.replace(now)
-        {
-            let gap = now.saturating_duration_since(last);
-            self.recorder.observe_itl(gap, response.weight);
+        if found.sequence_tokens > 0 {
+            self.on_tokens(found.sequence_tokens, record, now);
         }
-        self.usage_parser.feed(chunk);
+        if found.error.is_some() {
+            self.on_error(record);
+        }
+        // Clients close the connection here, so the end of the body may never be seen.
+        if found.is_end {
+            self.on_end(record, service, now);
+        }
+    }
+
+    fn bind_response_id(&mut self, chunk: &[u8], now: Instant) {
+        if let (Some((prefixes, profiles)), Some(in_flight)) = (&self.continued_by, &self.in_flight)
+            && let Some(id) = response_id(chunk)
+        {
+            prefixes.bind(id, profiles, &in_flight.endpoint, now);
+            self.continued_by = None;
+        }
+    }
+
+    fn on_first_token(&mut self, record: &mut RequestRecord, now: Instant) {
+        record.response.first_token_at = Some(now);
+        self.prefill = None;
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.on_first_token();
+        }
+    }
+
+    /// Times `tokens` further tokens of the longest sequence.
+    fn on_tokens(&mut self, tokens: u64, record: &RequestRecord, now: Instant) {
+        if let Some(tracker) = &mut self.latency_tracker {
+            tracker.on_tokens(tokens, now);
+        }
+        let Some(last_at) = self.output.last_at.replace(now) else {
+            self.output.in_first_chunk = tokens;
+            return;
+        };
+        self.output.has_later_chunks = true;
+        if record.response.streaming {
+            let gap = now.saturating_duration_since(last_at);
+            self.recorder.observe_itl(gap, tokens, record.response.weight);
+        }
+    }
+
+    pub(super) fn on_trailers(
+        &mut self,
+        trailers: &HeaderList,
+        record: &mut RequestRecord,
+        service: &PoolService,
+        now: Instant,
+    ) {
+        if let Some(status) = grpc_error(trailers) {
+            if let Some(outcome) = &mut self.outcome {
+                outcome.on_grpc_error(status, service, now);
+            }
+            self.on_error(record);
+        }
+        self.on_end(record, service, now);
+    }
+
+    /// Records an error that follows a successful status.
+    fn on_error(&mut self, record: &mut RequestRecord) {
+        if record.response.failure.replace(Failure::ModelServerError).is_none() {
+            self.recorder.failed(Failure::ModelServerError, record.response.weight);
+        }
+        self.latency_tracker = None;
+        if self.output.last_at.is_none()
+            && let Some(lease) = self.lease.take()
+        {
+            lease.discard();
+        }
+    }
+
+    /// Stops scanning and records the tokens so far, whether or not the response is complete.
+    pub(super) fn record_totals(&mut self, record: &mut RequestRecord) {
+        let Some(scanner) = self.scanner.take() else { return };
+        let (response, output) = (&mut record.response, &self.output);
+        // An opening event may have reported usage for a request that then came to nothing.
+        if response.failure.is_some() && output.last_at.is_none() {
+            return;
+        }
+        let ResponseTotals { usage, tokens, sequence_tokens } = scanner.finish();
+        response.usage = usage;
+        // The response to a request without a body is not generated.
+        if record.has_body || record.pick.is_none() {
+            (response.output_tokens, response.sequence_tokens) = (tokens, sequence_tokens);
+        }
+        // If all text came at once, what exceeds its estimate was not decoded later.
+        if output.has_later_chunks || output.in_first_chunk == 1 {
+            response.decoded_tokens = sequence_tokens.saturating_sub(output.in_first_chunk);
+        }
     }
 
     /// The response headers that describe the serving endpoints: session tokens and labels.
@@ -327,19 +445,25 @@ impl ResponseObserver {
         tokens.chain(self.session_tokens.iter().cloned()).chain(labels).collect()
     }
 
+    /// Records the response as complete. Only the first call has an effect.
     pub(super) fn on_end(
         &mut self,
         record: &mut RequestRecord,
         service: &PoolService,
         now: Instant,
     ) {
-        record.response.usage = self.usage_parser.usage().unwrap_or_default();
+        if record.response.ended_at.is_some() {
+            return;
+        }
+        self.record_totals(record);
         if let Some(outcome) = &mut self.outcome {
             outcome.on_end(record, service, now);
         }
         record.response.ended_at = Some(now);
         if let Some(mut tracker) = self.latency_tracker.take() {
-            tracker.on_end(record.response.usage.completion_tokens, now);
+            let tokens = record.response.sequence_tokens;
+            let is_known = tokens > 0 || record.response.usage.completion_tokens.is_some();
+            tracker.on_end(is_known.then_some(tokens), now);
         }
         if let Some(InFlightRequest { endpoint, .. }) = &self.in_flight {
             if record.response.usage.cached_tokens.is_some_and(|cached| cached > 0) {
@@ -359,7 +483,7 @@ impl ResponseObserver {
             }
         }
         reporting::on_response_end(record, &self.recorder);
-        self.in_flight = None;
+        (self.in_flight, self.prefill) = (None, None);
         self.lease = None;
         self.evictable = None;
     }
@@ -390,3 +514,10 @@ impl ResponseObserver {
         }
     }
 }
+
+fn grpc_error(headers: &HeaderList) -> Option<&[u8]> {
+    headers.get("grpc-status").filter(|status| *status != b"0")
+}
+
+#[cfg(test)]
+mod tests;

@@ -322,7 +322,7 @@ mod tests {
     fn fill(requests: &RequestMetrics, [model, target, fairness_id]: [&str; 3]) {
         let recorder = requests.recorder(model, target, fairness_id, 0);
         recorder.picked(1, 1.0);
-        recorder.observe_itl(Duration::from_secs(1), 1);
+        recorder.observe_itl(Duration::from_secs(1), 1, 1);
         for failure in [
             Failure::BadRequest,
             Failure::PreconditionFailed,
@@ -340,10 +340,12 @@ mod tests {
                 weight: 1,
                 streaming,
                 response_bytes: 1,
-                first_byte_after: Some(Duration::from_secs(1)),
+                first_token_after: Some(Duration::from_secs(1)),
                 last_byte_after: Duration::from_secs(2),
                 prompt_tokens: 2,
                 completion_tokens: 2,
+                sequence_tokens: 2,
+                decoded_tokens: 1,
                 cached_tokens: Some(1),
             });
         }

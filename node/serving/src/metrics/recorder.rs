@@ -37,7 +37,7 @@ pub enum Failure {
     Internal,
     ServiceUnavailable,
     DeadlineExceeded,
-    /// The model server responded with an error status.
+    /// The model server responded with an error status or an error event.
     ModelServerError,
 }
 
@@ -60,10 +60,13 @@ pub struct Finished {
     pub weight: u32,
     pub streaming: bool,
     pub response_bytes: u64,
-    pub first_byte_after: Option<Duration>,
+    pub first_token_after: Option<Duration>,
     pub last_byte_after: Duration,
     pub prompt_tokens: u64,
     pub completion_tokens: u64,
+    /// The output tokens of the longest sequence, and those of them after its first chunk.
+    pub sequence_tokens: u64,
+    pub decoded_tokens: u64,
     /// `None` if the model server does not report it.
     pub cached_tokens: Option<u64>,
 }
@@ -91,9 +94,10 @@ impl Recorder {
         }
     }
 
-    /// Records an inter-token latency (ITL): the time between two chunks of a stream.
-    pub(crate) fn observe_itl(&self, since_last_chunk: Duration, weight: u32) {
-        self.itl.observe(since_last_chunk.as_secs_f64(), weight);
+    /// Records the inter-token latency (ITL) of `tokens` tokens that arrived together after `gap`.
+    pub(crate) fn observe_itl(&self, gap: Duration, tokens: u64, weight: u32) {
+        let samples = u32::try_from(tokens).unwrap_or(u32::MAX).saturating_mul(weight);
+        self.itl.observe(gap.as_secs_f64() / as_f64(tokens.max(1)), samples);
     }
 
     pub fn finished(&self, finished: &Finished) {
@@ -101,24 +105,23 @@ impl Recorder {
         let total_s = finished.last_byte_after.as_secs_f64();
         self.duration.observe(total_s, weight);
         self.response_bytes.observe(as_f64(finished.response_bytes), weight);
-        let tokens = as_f64(finished.completion_tokens);
         if finished.prompt_tokens > 0 {
             self.input_tokens.observe(as_f64(finished.prompt_tokens), weight);
         }
         if finished.completion_tokens > 0 {
-            self.output_tokens.observe(tokens, weight);
-            self.ntpot.observe(total_s / tokens, weight);
+            self.output_tokens.observe(as_f64(finished.completion_tokens), weight);
+            self.ntpot.observe(total_s / as_f64(finished.sequence_tokens.max(1)), weight);
         }
         if let Some(cached) = finished.cached_tokens {
             self.cached_tokens.observe(as_f64(cached), weight);
         }
-        let Some(ttft_s) = finished.first_byte_after.map(|after| after.as_secs_f64()) else {
+        let Some(ttft_s) = finished.first_token_after.map(|after| after.as_secs_f64()) else {
             return;
         };
         let ttft = if finished.streaming { &self.ttft_streaming } else { &self.ttft_non_streaming };
         ttft.observe(ttft_s, weight);
-        if finished.streaming && finished.completion_tokens > 1 && ttft_s < total_s {
-            self.tpot.observe((total_s - ttft_s) / (tokens - 1.0), weight);
+        if finished.streaming && finished.decoded_tokens > 0 && ttft_s < total_s {
+            self.tpot.observe((total_s - ttft_s) / as_f64(finished.decoded_tokens), weight);
         }
     }
 

@@ -90,7 +90,7 @@ const DISTRIBUTIONS: [Distribution; 10] = [
     Distribution {
         current: "request_streaming_itl_seconds",
         legacy: None,
-        help: "Inter-token latency (ITL): time between chunks of streamed responses, in seconds",
+        help: "Inter-token latency (ITL): time between tokens of streamed responses, in seconds",
         histogram: |recorder| &recorder.itl,
     },
 ];
@@ -102,7 +102,7 @@ const TOTAL: &str = "Requests for which an endpoint was picked";
 const ERRORS: &str = "Rejected requests, and error responses from model servers";
 const RUNNING: &str = "Requests in flight";
 const TTFT: &str =
-    "Time to first token (TTFT): from the request headers to the first byte of the response body";
+    "Time to first token (TTFT): from the request headers to the first output in the response body";
 
 /// Clones share the metrics.
 #[derive(Clone, Debug)]

@@ -3,7 +3,6 @@
 
 use std::{fmt, sync::Arc, time::Instant};
 
-use convoy_formats::ResponseTextParser;
 use convoy_picking::endpoints::PoolEndpoint;
 use convoy_prefix_index::{BlockHash, ChainBuilder, ChainEnd};
 
@@ -21,7 +20,6 @@ pub struct ResponseChain {
     /// The prompt's sighting, whose last chain is extended; `None` if the prompt has no full block.
     prompt: Option<Sighting>,
     scheme: u32,
-    parser: ResponseTextParser,
     unhashed: Vec<u8>,
     blocks: Vec<BlockHash>,
     /// The hash state to continue from; `None` once hashing has stopped.
@@ -31,20 +29,17 @@ pub struct ResponseChain {
 impl ResponseChain {
     /// Continues the prompt in `scratch`, which was `sighted` at the decode endpoint. Returns
     /// `None` unless the request has exactly one, fully hashed prompt.
-    pub fn after(
-        scratch: &mut PromptScratch,
-        sighted: Option<&Sighting>,
-        parser: ResponseTextParser,
-    ) -> Option<Self> {
+    pub fn after(scratch: &mut PromptScratch, sighted: Option<&Sighting>) -> Option<Self> {
         let end = scratch.end.take()?;
         let prompt = if scratch.matched().is_some() { Some(sighted?.clone()) } else { None };
         let scheme = scratch.chains.scheme();
         let (unhashed, blocks) = (Vec::new(), Vec::new());
-        Some(Self { prompt, scheme, parser, unhashed, blocks, end: Some(end) })
+        Some(Self { prompt, scheme, unhashed, blocks, end: Some(end) })
     }
 
-    pub fn feed(&mut self, chunk: &[u8], prefixes: &Prefixes) {
-        self.parser.feed(chunk, &mut self.unhashed);
+    /// Appends generated text.
+    pub fn feed(&mut self, text: &[u8], prefixes: &Prefixes) {
+        self.unhashed.extend_from_slice(text);
         if self.unhashed.len() >= UNHASHED_BYTES_MAX {
             self.hash(prefixes);
         }

@@ -45,6 +45,33 @@ fn a_rejected_request_is_admitted_after_its_retry_after() {
 }
 
 #[test]
+fn a_rejection_says_when_its_limits_reset_as_openai_and_anthropic_do() {
+    let now = clock::now();
+    let limiter = limited([240, 0], [600, 0], now);
+    request(&limiter, 10, 3605, now).unwrap();
+    let rejection = limiter.admit("a", 10, now).unwrap_err();
+    let headers = rejection.headers(std::time::UNIX_EPOCH + Duration::from_hours(500_000));
+    let headers: Vec<_> = headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
+    let expected = [
+        "x-ratelimit-limit-requests: 240",
+        "x-ratelimit-remaining-requests: 239",
+        "x-ratelimit-limit-tokens: 600",
+        "x-ratelimit-remaining-tokens: 0",
+        "x-ratelimit-reset-requests: 250ms",
+        "anthropic-ratelimit-requests-limit: 240",
+        "anthropic-ratelimit-requests-remaining: 239",
+        "anthropic-ratelimit-requests-reset: 2027-01-15T08:00:01Z",
+        "x-ratelimit-reset-tokens: 6m1s",
+        "anthropic-ratelimit-tokens-limit: 600",
+        "anthropic-ratelimit-tokens-remaining: 0",
+        "anthropic-ratelimit-tokens-reset: 2027-01-15T08:06:01Z",
+        "retry-after: 302",
+        "retry-after-ms: 301500",
+    ];
+    assert_eq!(headers, expected);
+}
+
+#[test]
 fn tokens_are_charged_by_actual_usage_and_a_rejection_is_free() {
     let now = clock::now();
     let limiter = limited([3, 0], [600, 0], now);

@@ -49,6 +49,8 @@ pub(super) enum ExceededLimit {
 pub(super) struct BucketBalance {
     pub(super) limit: NonZeroU64,
     pub(super) left: u64,
+    /// The time until the bucket is full again.
+    pub(super) debt: Duration,
 }
 
 impl TokenBucket {
@@ -98,9 +100,10 @@ impl TokenBucket {
     /// `None` if there is no per-minute limit.
     pub(super) fn balance(&self, now: Duration) -> Option<BucketBalance> {
         let limit = self.limits.per_minute?;
-        let filled = MINUTE.saturating_sub(self.debt(now));
+        let debt = self.debt(now);
+        let filled = MINUTE.saturating_sub(debt);
         let left = filled.as_nanos() * u128::from(limit.get()) / MINUTE.as_nanos();
-        Some(BucketBalance { limit, left: u64::try_from(left).unwrap_or(u64::MAX) })
+        Some(BucketBalance { limit, left: u64::try_from(left).unwrap_or(u64::MAX), debt })
     }
 
     /// Whether the bucket is equivalent to a new one.

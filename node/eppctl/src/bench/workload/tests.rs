@@ -98,10 +98,13 @@ fn the_picker_parses_the_grpc_messages() {
     let scanner = convoy_formats::Scanner::new(convoy_formats::Api::VllmGrpc);
     let read = scanner.finish(&chunks).unwrap();
     assert_eq!((read.unparsed, read.stream, read.prompts.tokens()), (None, true, 75));
-    let mut response = convoy_formats::UsageParser::new(convoy_formats::Api::VllmGrpc);
-    (0..3).for_each(|nth| response.feed(&payloads::token(BenchApi::Grpc, nth, "m")));
+    let format = convoy_formats::ResponseFormat::plain(convoy_formats::Api::VllmGrpc);
+    let mut response = convoy_formats::ResponseScanner::new(format);
+    for nth in 0..3 {
+        assert_eq!(response.feed(&payloads::token(BenchApi::Grpc, nth, "m")).tokens, 1);
+    }
     response.feed(&payloads::usage(BenchApi::Grpc, 75, 3, "m"));
-    let usage = response.usage().unwrap();
+    let usage = response.finish().usage;
     assert_eq!((usage.prompt_tokens, usage.completion_tokens), (Some(75), Some(3)));
 }
 

@@ -69,6 +69,9 @@ impl FieldCollector {
             model: Model { name: decode(chunks, self.model), location: Some(location) },
             stream: self.stream,
             include_usage: self.include_usage,
+            stream_options: self
+                .stream_options
+                .or(Some(BodySpan { start: fields_start, end: fields_start })),
             cache_salt: self.partition.salt(chunks),
             previous_response: decode(chunks, self.prompt.previous_response),
             unparsed: (self.api.has_prompt() && prompts.count() == 0)

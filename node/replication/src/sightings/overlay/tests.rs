@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use convoy_formats::{Api, ResponseTextParser, Scanner};
+use convoy_formats::{Api, Scanner};
 use convoy_picking::endpoints::{
     DiscoveredEndpoint, EndpointKey, Load, PoolEndpoint, PoolEvent, PoolRecords, Sample,
     ScrapedLoad, View,
@@ -143,9 +143,8 @@ async fn a_response_is_indexed_even_if_no_request_follows() {
     let one = endpoint("a", 0);
     let fixture = Fixture::new(&[&one]);
     fixture.start().await;
-    let reader = ResponseTextParser::new(Api::Completions, false).unwrap();
-    let mut response = ResponseChain::after(&mut fixture.look_up("a"), None, reader).unwrap();
-    response.feed(format!(r#"{{"text":"{}"}}"#, prompt("aa")).as_bytes(), &fixture.prefixes);
+    let mut response = ResponseChain::after(&mut fixture.look_up("a"), None).unwrap();
+    response.feed(prompt("aa").as_bytes(), &fixture.prefixes);
     response.finish(&one, &fixture.prefixes, clock::now());
     assert_eq!(fixture.matched(&prompt("aab")), [2]);
     eventually(|| fixture.prefixes.overlay().memberships == 2).await;

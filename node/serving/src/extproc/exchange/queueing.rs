@@ -173,8 +173,7 @@ impl Exchange {
         else {
             return;
         };
-        let response_tokens =
-            record.response.usage.completion_tokens.unwrap_or(record.response.chunks);
+        let response_tokens = record.response.output_tokens;
         let uncounted_bytes = record.queued_behind.is_none().then_some(record.request_bytes);
         let served =
             FinishedRequest { response_tokens, uncounted_bytes, escape_bytes: record.escape_bytes };

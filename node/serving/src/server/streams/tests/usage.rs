@@ -64,6 +64,8 @@ fn the_usage_of_a_streamed_response_is_reported_at_its_end() {
     let last = format!("data: {{\"object\":\"chat.completion.chunk\",{USAGE}}}\n\n");
     gateway.send(1, &response_body(last, MORE));
     assert_eq!(gateway.replies(), ["1 response body", "1 response body"]);
-    gateway.send(1, &response_body("data: [DONE]\n\n", END));
+    gateway.send(1, &response_body("data: [DONE]\n\n", MORE));
+    assert_eq!(gateway.replies(), [REPLY_WITH_USAGE]);
+    gateway.send(1, &response_body("", END));
     assert_eq!(gateway.replies()[0], REPLY_WITH_USAGE);
 }

@@ -1,0 +1,324 @@
+//! Parses the JSON of one event, in pieces that may be split anywhere.
+//!
+//! This runs for every streamed token, so it does less than `crate::json::Lexer`: it validates
+//! nothing, and passes over the containers that do not matter by counting their brackets.
+
+use std::ops::ControlFlow;
+
+use memchr::{memchr, memchr3};
+
+use super::{
+    Collector,
+    fields::{Field, Scope},
+    usage::PartialUsage,
+};
+use crate::{
+    canonical::unescape::Unescaper,
+    json::{SHORT_BYTES_MAX, ShortBytes, special},
+};
+
+/// Deeper containers are skipped. The arguments of a tool call are at depth 7.
+const DEPTH_MAX: usize = 12;
+
+#[derive(Default)]
+pub(super) struct EventParser {
+    unfinished: Option<Unfinished>,
+    /// The positions around the open containers, outermost first.
+    outer: [Position; DEPTH_MAX],
+    depth: usize,
+    position: Position,
+    expects_key: bool,
+    /// Whether the last byte was a backslash that starts an escape.
+    is_escaped: bool,
+    /// Whether the current message has had reasoning, which some engines send under two keys.
+    has_reasoning: bool,
+    unescaper: Unescaper,
+    /// The earlier pieces of a key or a short value.
+    short: ShortBytes,
+    unknown: UnknownString,
+    usage: PartialUsage,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Position {
+    scope: Scope,
+    /// The meaning of the next value.
+    field: Field,
+    in_array: bool,
+}
+
+/// The value in which the last piece ended.
+#[derive(Clone, Copy)]
+enum Unfinished {
+    String,
+    Scalar,
+    Skipped(Skipped),
+}
+
+/// A container that is passed over. Only brackets of its own kind need to be counted.
+#[derive(Clone, Copy)]
+struct Skipped {
+    opening: u8,
+    depth: u64,
+    in_string: bool,
+}
+
+/// A string under an unknown key. Text has spaces, unlike ids, timestamps and base64.
+#[derive(Clone, Copy, Default)]
+struct UnknownString {
+    bytes: u64,
+    has_space: bool,
+}
+
+/// The bytes after a value; `None` if the piece ends within it.
+type Rest<'a> = Option<&'a [u8]>;
+
+impl EventParser {
+    pub(super) fn is_in_event(&self) -> bool {
+        self.depth > 0
+    }
+
+    /// Parses the next piece of an event, which starts with a bracket.
+    pub(super) fn feed<'a>(&mut self, mut rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
+        rest = match self.unfinished.take() {
+            None => rest,
+            Some(Unfinished::String) => self.string(rest, out)?,
+            Some(Unfinished::Scalar) => self.scalar(rest, out)?,
+            Some(Unfinished::Skipped(skipped)) => self.skip(skipped, rest, out)?,
+        };
+        loop {
+            let (&byte, after) = rest.split_first()?;
+            rest = match byte {
+                b'"' => self.string(after, out)?,
+                b',' => {
+                    self.expects_key = !self.position.in_array;
+                    after
+                }
+                b'{' | b'[' => self.open(byte, after, out)?,
+                b'}' | b']' => {
+                    self.close(out);
+                    if self.depth == 0 {
+                        return Some(after);
+                    }
+                    after
+                }
+                b':' | ..=b' ' => after,
+                _ => self.scalar(rest, out)?,
+            };
+        }
+    }
+
+    #[inline]
+    fn open<'a>(&mut self, bracket: u8, rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
+        let Position { scope, field, in_array } = self.position;
+        let inner = if bracket == b'{' {
+            field.scope().map(|scope| Position { scope, field: Field::Ignored, in_array: false })
+        } else {
+            let is_read =
+                field.scope().is_some() || matches!(field, Field::RootText | Field::TokenIds);
+            is_read.then_some(Position { scope, field, in_array: true })
+        };
+        let (Some(inner), Some(outer)) = (inner, self.outer.get_mut(self.depth)) else {
+            return self.skip(Skipped { opening: bracket, depth: 1, in_string: false }, rest, out);
+        };
+        *outer = std::mem::replace(&mut self.position, inner);
+        self.depth += 1;
+        self.expects_key = !inner.in_array;
+        out.event.is_recognized |= field == Field::Choices;
+        if !inner.in_array {
+            #[expect(clippy::wildcard_enum_match_arm, reason = "the others matter by their keys")]
+            match field {
+                // An array at the top level has one object per sequence.
+                Field::Choices | Field::Root => {
+                    out.event.choices += u64::from(in_array);
+                    self.has_reasoning = false;
+                }
+                Field::Content => self.has_reasoning = false,
+                Field::Usage => self.usage = PartialUsage::default(),
+                Field::Error => out.event.set_error(),
+                _ => {}
+            }
+        }
+        Some(rest)
+    }
+
+    #[inline]
+    fn close(&mut self, out: &mut Collector) {
+        if self.position.scope == Scope::Usage && !self.position.in_array {
+            let is_batch = self.outer.get(1).is_some_and(|around| around.in_array);
+            let usage = out.event.usage.get_or_insert_default();
+            if is_batch { usage.add(self.usage.usage()) } else { usage.merge(self.usage.usage()) }
+        }
+        self.depth = self.depth.saturating_sub(1);
+        self.position = self.outer.get(self.depth).copied().unwrap_or_default();
+        self.expects_key = false;
+    }
+
+    /// Reads a string from after its opening quote.
+    #[inline]
+    fn string<'a>(&mut self, rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
+        let (inside, after) = split_string(rest, &mut self.is_escaped);
+        let field = self.position.field;
+        if self.expects_key {
+            if let Some(key) = whole(&mut self.short, inside, after.is_some()) {
+                let field = self.position.scope.field(key);
+                #[expect(clippy::wildcard_enum_match_arm, reason = "the others always count")]
+                let is_redundant = match field {
+                    Field::Reasoning => self.has_reasoning,
+                    Field::FinalText => out.event.choices == 0 && out.event.is_recognized,
+                    Field::Unknown => out.event.is_recognized,
+                    _ => false,
+                };
+                self.position.field = if is_redundant { Field::Ignored } else { field };
+                self.expects_key = false;
+                self.short.clear();
+            }
+        } else if field.is_text() {
+            self.text(inside, after.is_some(), out);
+        } else if field == Field::Unknown {
+            self.unknown_string(inside, after.is_some(), out);
+        } else if field != Field::Ignored {
+            self.short_value(inside, after.is_some(), true, out);
+        }
+        if after.is_none() {
+            self.unfinished = Some(Unfinished::String);
+        }
+        after
+    }
+
+    fn text(&mut self, raw: &[u8], is_last: bool, out: &mut Collector) {
+        let Collector { event, counter, text, .. } = out;
+        let field = self.position.field;
+        event.is_recognized = true;
+        if field == Field::RootText {
+            event.may_be_cumulative = true;
+            // Estimating cumulative text takes quadratic time, so avoid it where it is not needed.
+            if counter.is_reported_continuously() {
+                return event.text.add_unread(raw.len());
+            }
+        } else if field == Field::Reasoning && !raw.is_empty() {
+            self.has_reasoning = true;
+            text.discard();
+        }
+        let is_kept = text.is_kept(field) && event.choices <= 1 && event.sequence() == 0;
+        let mut sink = |piece: &[u8]| {
+            event.text.add(piece);
+            if is_kept {
+                text.push(piece);
+            }
+            ControlFlow::Continue(())
+        };
+        let _never_breaks = self.unescaper.feed(raw, &mut sink);
+        if is_last {
+            let _never_breaks = std::mem::take(&mut self.unescaper).finish(&mut sink);
+        }
+    }
+
+    fn unknown_string(&mut self, raw: &[u8], is_last: bool, out: &mut Collector) {
+        self.unknown.bytes += raw.len() as u64;
+        self.unknown.has_space |= memchr(b' ', raw).is_some();
+        if is_last
+            && let UnknownString { bytes, has_space: true } = std::mem::take(&mut self.unknown)
+        {
+            out.event.unknown_text_bytes += bytes;
+        }
+    }
+
+    /// Reads a number or a literal.
+    #[inline]
+    fn scalar<'a>(&mut self, rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
+        let end = rest.iter().position(|byte| matches!(byte, b',' | b'}' | b']' | ..=b' '));
+        let (inside, after) = rest.split_at(end.unwrap_or(rest.len()));
+        if !matches!(self.position.field, Field::Ignored | Field::Unknown) {
+            self.short_value(inside, end.is_some(), false, out);
+        }
+        if end.is_none() {
+            self.unfinished = Some(Unfinished::Scalar);
+        }
+        end.map(|_| after)
+    }
+
+    fn short_value(&mut self, piece: &[u8], is_last: bool, is_string: bool, out: &mut Collector) {
+        let Some(value) = whole(&mut self.short, piece, is_last) else { return };
+        let event = &mut out.event;
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no short value")]
+        match self.position.field {
+            Field::Index => event.index = super::usage::count(value).unwrap_or(0),
+            // Some servers write counts as strings.
+            Field::Count(field) => self.usage.set(field, value),
+            Field::RootCount(field) => {
+                let mut usage = PartialUsage::default();
+                usage.set(field, value);
+                event.usage.get_or_insert_default().merge(usage.usage());
+            }
+            Field::TokenIds => event.token_ids += u64::from(value != b"null"),
+            Field::EventType => event.set_name(value),
+            Field::OutputType if value == b"reasoning" => out.text.discard(),
+            Field::FinishReason if value == b"error" => event.set_error(),
+            Field::Done if value == b"true" => (event.is_done, event.is_recognized) = (true, true),
+            Field::Error if is_string && !value.is_empty() => event.set_error(),
+            Field::ErrorCode => event.set_error_code(value),
+            _ => {}
+        }
+        self.short.clear();
+    }
+
+    fn skip<'a>(&mut self, mut skipped: Skipped, rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
+        let after = skipped.pass(rest, &mut self.is_escaped);
+        if self.position.field == Field::Arguments {
+            out.event.text.add(rest.split_at(rest.len() - after.map_or(0, <[u8]>::len)).0);
+        }
+        if after.is_none() {
+            self.unfinished = Some(Unfinished::Skipped(skipped));
+        }
+        after
+    }
+}
+
+impl Skipped {
+    fn pass<'a>(&mut self, mut rest: &'a [u8], is_escaped: &mut bool) -> Rest<'a> {
+        let closing = if self.opening == b'{' { b'}' } else { b']' };
+        while self.depth > 0 {
+            if self.in_string {
+                rest = split_string(rest, is_escaped).1?;
+                self.in_string = false;
+            }
+            let found = memchr3(b'"', self.opening, closing, rest)?;
+            let (&byte, after) = rest.get(found..)?.split_first()?;
+            match byte {
+                b'"' => self.in_string = true,
+                _ if byte == closing => self.depth -= 1,
+                _ => self.depth += 1,
+            }
+            rest = after;
+        }
+        Some(rest)
+    }
+}
+
+/// Splits `bytes` at the quote that ends the current string.
+#[inline]
+fn split_string<'a>(bytes: &'a [u8], is_escaped: &mut bool) -> (&'a [u8], Rest<'a>) {
+    let mut at = usize::from(std::mem::take(is_escaped));
+    while at < bytes.len() {
+        at = special::find(bytes, at);
+        match bytes.split_at_checked(at) {
+            Some((inside, [b'"', after @ ..])) => return (inside, Some(after)),
+            Some((_, [b'\\', ..])) => at += 2,
+            Some((_, [_, ..])) => at += 1,
+            _ => break,
+        }
+    }
+    *is_escaped = at > bytes.len();
+    (bytes, None)
+}
+
+/// The start of the value that `piece` belongs to, once that is its last piece.
+#[inline]
+fn whole<'a>(earlier: &'a mut ShortBytes, piece: &'a [u8], is_last: bool) -> Option<&'a [u8]> {
+    if is_last && earlier.bytes().is_empty() {
+        return Some(piece.get(..SHORT_BYTES_MAX).unwrap_or(piece));
+    }
+    earlier.push(piece);
+    is_last.then(|| earlier.bytes())
+}
