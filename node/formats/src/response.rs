@@ -3,8 +3,8 @@
 //! The scan takes one pass and constant memory, and chunks may be split anywhere:
 //!
 //! ```text
-//! chunk → compression → framing or grpc → json → event → counter → ScannedChunk
-//!                                           └──→ text
+//! chunk → compression → framing or grpc → template or json → event → counter → ScannedChunk
+//!                                                       └──→ text
 //! ```
 //!
 //! An *event* is one server-sent event (SSE), one JSON document or one gRPC message. A *sequence*
@@ -19,6 +19,7 @@ mod framing;
 mod grpc;
 mod json;
 mod response_id;
+mod template;
 mod text;
 mod usage;
 
@@ -207,6 +208,7 @@ impl Body {
 
 impl Collector {
     /// Counts the current event and starts the next.
+    #[inline]
     fn end_event(&mut self) {
         let (event, chunk) = (&self.event, &mut self.chunk);
         let (tokens, sequence_tokens) = self.counter.count(event);

@@ -83,29 +83,38 @@ impl TextSize {
         self.bytes
     }
 
+    #[inline]
     pub(super) fn add(&mut self, text: &[u8]) {
+        // The copy stays in registers.
+        let mut size = *self;
         for &byte in text {
-            if self.bytes < HEAD_BYTES {
-                self.head |= u64::from(byte) << (8 * self.bytes);
-            }
-            self.bytes += 1;
-            let class = ByteClass::of(byte);
-            if class != self.class {
-                self.start_run(class, byte.is_ascii());
-            }
-            if !byte.is_ascii() {
-                self.non_ascii_bytes += 1;
-                continue;
-            }
-            self.run_bytes += 1;
-            if class == ByteClass::Space && self.run_bytes == 2 {
-                self.ascii_units += TOKEN;
-            } else if byte.is_ascii_digit() && self.run_bytes > 1 {
-                // A token has one to three digits.
-                self.ascii_units += TOKEN / 2;
-            } else if self.run_bytes > class.token_bytes_max() {
-                self.ascii_units += TOKEN / 4;
-            }
+            size.add_byte(byte);
+        }
+        *self = size;
+    }
+
+    #[inline]
+    fn add_byte(&mut self, byte: u8) {
+        if self.bytes < HEAD_BYTES {
+            self.head |= u64::from(byte) << (8 * self.bytes);
+        }
+        self.bytes += 1;
+        let class = ByteClass::of(byte);
+        if class != self.class {
+            self.start_run(class, byte.is_ascii());
+        }
+        if !byte.is_ascii() {
+            self.non_ascii_bytes += 1;
+            return;
+        }
+        self.run_bytes += 1;
+        if class == ByteClass::Space && self.run_bytes == 2 {
+            self.ascii_units += TOKEN;
+        } else if byte.is_ascii_digit() && self.run_bytes > 1 {
+            // A token has one to three digits.
+            self.ascii_units += TOKEN / 2;
+        } else if self.run_bytes > class.token_bytes_max() {
+            self.ascii_units += TOKEN / 4;
         }
     }
 
@@ -117,6 +126,7 @@ impl TextSize {
 
     /// A single space joins the run after it, and so does a single mark between two words. A line
     /// break joins the punctuation before it.
+    #[inline]
     fn start_run(&mut self, class: ByteClass, is_ascii: bool) {
         use ByteClass::{Newline, Punctuation, Space, Start, Word};
         let is_joined = match (self.class, class) {
@@ -153,6 +163,7 @@ impl Estimator {
     }
 
     /// The new tokens in the next event's `text`, which is not empty.
+    #[inline]
     pub(super) fn tokens(&mut self, text: &TextSize, may_be_cumulative: bool) -> u64 {
         let (mut units, mut pre_tokens) = (self.units_of(text), text.pre_tokens);
         if may_be_cumulative {

@@ -57,6 +57,8 @@ pub(super) enum Field {
     Count(UsageField),
     /// A count of Ollama, which has no usage object.
     RootCount(UsageField),
+    /// Text that the event has had under another key.
+    Repeated,
     Unknown,
     Ignored,
 }

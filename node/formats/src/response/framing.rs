@@ -6,7 +6,10 @@
 
 use memchr::memchr2;
 
-use super::{Collector, json::EventParser};
+use super::{
+    Collector,
+    json::{EventParser, whole},
+};
 use crate::json::ShortBytes;
 
 /// The end of a line is searched for in windows, so that many events in a line take linear time.
@@ -94,16 +97,23 @@ impl Framing {
             std::mem::replace(&mut self.after_carriage_return, first == b'\r');
         match first {
             b'd' if line.starts_with(b"data: {") => {
-                (self.state, self.is_sse) = (State::Line(Line::Json), true);
-                return line.split_at("data: ".len()).1;
+                self.is_sse = true;
+                return self.start_json(
+                    State::Line(Line::Json),
+                    line.split_at("data: ".len()).1,
+                    out,
+                );
+            }
+            b'e' if line.starts_with(b"event: ") => {
+                (self.state, self.is_sse) = (State::Line(Line::EventName), true);
+                return line.split_at("event: ".len()).1;
             }
             b'\n' if after_carriage_return => {}
             b'\n' | b'\r' => self.blank_line(out),
             // Whitespace keeps connections alive, NUL separates documents, and the rest is a BOM.
             b' ' | b'\t' | 0 | 0xef | 0xbb | 0xbf => {}
             b'{' | b'[' if !self.json.is_in_event() => {
-                self.state = State::Document;
-                return line;
+                return self.start_json(State::Document, line, out);
             }
             _ => {
                 self.state = State::FieldName;
@@ -111,6 +121,17 @@ impl Framing {
             }
         }
         line.split_at(1).1
+    }
+
+    /// Reads a whole event by the fast path, or else enters `state` to parse it.
+    #[inline]
+    fn start_json<'a>(&mut self, state: State, rest: &'a [u8], out: &mut Collector) -> &'a [u8] {
+        let Some(unread) = self.json.feed_similar(rest, out) else {
+            self.state = state;
+            return rest;
+        };
+        out.end_event();
+        unread.strip_prefix(b"\n\n").unwrap_or(unread)
     }
 
     /// Ends an event whose data was missing or incomplete.
@@ -166,9 +187,8 @@ impl Framing {
                 }
             }
             Line::EventName => {
-                self.short.push(piece);
-                if end.is_some() {
-                    out.event.set_name(self.short.bytes().trim_ascii());
+                if let Some(name) = whole(&mut self.short, piece, end.is_some()) {
+                    out.event.set_name(name.trim_ascii());
                 }
             }
             Line::PlainData => self.plain_data(piece, end.is_some(), out),

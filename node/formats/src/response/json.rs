@@ -5,11 +5,12 @@
 
 use std::ops::ControlFlow;
 
-use memchr::{memchr, memchr3};
+use memchr::{memchr, memchr_iter, memchr3};
 
 use super::{
     Collector,
     fields::{Field, Scope},
+    template::{Draft, HOLES_MAX, Template, ValueKind},
     usage::PartialUsage,
 };
 use crate::{
@@ -20,8 +21,18 @@ use crate::{
 /// Deeper containers are skipped. The arguments of a tool call are at depth 7.
 const DEPTH_MAX: usize = 12;
 
+/// An ignored number of this length is a timestamp, which stays the same for many events.
+const TIMESTAMP_DIGITS_MIN: usize = 10;
+
 #[derive(Default)]
 pub(super) struct EventParser {
+    parser: Parser,
+    template: Template,
+}
+
+#[derive(Default)]
+struct Parser {
+    draft: Draft,
     unfinished: Option<Unfinished>,
     /// The positions around the open containers, outermost first.
     outer: [Position; DEPTH_MAX],
@@ -57,7 +68,7 @@ enum Unfinished {
 
 /// A container that is passed over. Only brackets of its own kind need to be counted.
 #[derive(Clone, Copy)]
-struct Skipped {
+pub(super) struct Skipped {
     opening: u8,
     depth: u64,
     in_string: bool,
@@ -75,11 +86,56 @@ type Rest<'a> = Option<&'a [u8]>;
 
 impl EventParser {
     pub(super) fn is_in_event(&self) -> bool {
-        self.depth > 0
+        self.parser.depth > 0
     }
 
     /// Parses the next piece of an event, which starts with a bracket.
-    pub(super) fn feed<'a>(&mut self, mut rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
+    pub(super) fn feed<'a>(&mut self, piece: &'a [u8], out: &mut Collector) -> Rest<'a> {
+        if self.is_in_event() {
+            self.parser.draft.invalidate();
+        } else {
+            self.parser.draft.start(&out.event);
+        }
+        let unread = self.parser.feed(piece, out)?;
+        self.template.learn(&self.parser.draft, &out.event, piece, unread.len());
+        Some(unread)
+    }
+
+    /// Reads a whole event that matches the template. Has no effect if `rest` starts otherwise.
+    #[inline]
+    pub(super) fn feed_similar<'a>(&mut self, rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
+        let Self { parser, template } = self;
+        let facts = template.facts;
+        if parser.depth > 0 || facts.named_kind != out.event.kind {
+            return None;
+        }
+        let mut values = [&[][..]; HOLES_MAX];
+        let unread = template.matches(rest, &mut values)?;
+        let event = &mut out.event;
+        (event.kind, event.choices, event.is_recognized) = (facts.kind, facts.choices, true);
+        if facts.has_usage {
+            parser.usage = PartialUsage::default();
+        }
+        for (hole, value) in template.holes().zip(&values) {
+            parser.position.field = hole.field;
+            match hole.value {
+                _ if hole.field == Field::Ignored => {}
+                ValueKind::String { .. } if hole.field.is_text() => parser.text(value, true, out),
+                ValueKind::String { .. } => parser.short_value(value, true, true, out),
+                ValueKind::Number => parser.short_value(value, true, false, out),
+                ValueKind::Container { .. } => {}
+            }
+        }
+        if facts.has_usage {
+            out.event.usage.get_or_insert_default().merge(parser.usage.usage());
+        }
+        parser.position = Position::default();
+        Some(unread)
+    }
+}
+
+impl Parser {
+    fn feed<'a>(&mut self, mut rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
         rest = match self.unfinished.take() {
             None => rest,
             Some(Unfinished::String) => self.string(rest, out)?,
@@ -119,7 +175,7 @@ impl EventParser {
             is_read.then_some(Position { scope, field, in_array: true })
         };
         let (Some(inner), Some(outer)) = (inner, self.outer.get_mut(self.depth)) else {
-            return self.skip(Skipped { opening: bracket, depth: 1, in_string: false }, rest, out);
+            return self.skip(Skipped::new(bracket), rest, out);
         };
         *outer = std::mem::replace(&mut self.position, inner);
         self.depth += 1;
@@ -146,6 +202,7 @@ impl EventParser {
     fn close(&mut self, out: &mut Collector) {
         if self.position.scope == Scope::Usage && !self.position.in_array {
             let is_batch = self.outer.get(1).is_some_and(|around| around.in_array);
+            self.draft.add_usage();
             let usage = out.event.usage.get_or_insert_default();
             if is_batch { usage.add(self.usage.usage()) } else { usage.merge(self.usage.usage()) }
         }
@@ -169,16 +226,25 @@ impl EventParser {
                     Field::Unknown => out.event.is_recognized,
                     _ => false,
                 };
-                self.position.field = if is_redundant { Field::Ignored } else { field };
+                let instead = if field.is_text() { Field::Repeated } else { Field::Ignored };
+                self.position.field = if is_redundant { instead } else { field };
                 self.expects_key = false;
                 self.short.clear();
             }
-        } else if field.is_text() {
-            self.text(inside, after.is_some(), out);
         } else if field == Field::Unknown {
             self.unknown_string(inside, after.is_some(), out);
         } else if field != Field::Ignored {
-            self.short_value(inside, after.is_some(), true, out);
+            if field.is_text() {
+                self.text(inside, after.is_some(), out);
+            } else {
+                self.short_value(inside, after.is_some(), true, out);
+            }
+            if let (Some(after), false) =
+                (after, matches!(field, Field::EventType | Field::OutputType))
+            {
+                let value = ValueKind::String { is_empty: inside.is_empty() };
+                self.draft.add(field, value, inside.len(), after.len() + 1);
+            }
         }
         if after.is_none() {
             self.unfinished = Some(Unfinished::String);
@@ -186,6 +252,7 @@ impl EventParser {
         after
     }
 
+    #[inline]
     fn text(&mut self, raw: &[u8], is_last: bool, out: &mut Collector) {
         let Collector { event, counter, text, .. } = out;
         let field = self.position.field;
@@ -200,7 +267,8 @@ impl EventParser {
             self.has_reasoning = true;
             text.discard();
         }
-        let is_kept = text.is_kept(field) && event.choices <= 1 && event.sequence() == 0;
+        let is_first_sequence = event.choices == 0 || event.choices == 1 && event.index == 0;
+        let is_kept = text.is_kept(field) && is_first_sequence;
         let mut sink = |piece: &[u8]| {
             event.text.add(piece);
             if is_kept {
@@ -227,10 +295,20 @@ impl EventParser {
     /// Reads a number or a literal.
     #[inline]
     fn scalar<'a>(&mut self, rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
-        let end = rest.iter().position(|byte| matches!(byte, b',' | b'}' | b']' | ..=b' '));
+        let end = scalar_end(rest);
         let (inside, after) = rest.split_at(end.unwrap_or(rest.len()));
-        if !matches!(self.position.field, Field::Ignored | Field::Unknown) {
+        let field = self.position.field;
+        let is_read = !matches!(field, Field::Ignored | Field::Unknown);
+        if is_read {
             self.short_value(inside, end.is_some(), false, out);
+        }
+        match inside {
+            [b'0'..=b'9', ..] if is_read || inside.len() < TIMESTAMP_DIGITS_MIN => {
+                self.draft.add(field, ValueKind::Number, inside.len(), after.len());
+            }
+            b"null" | b"false" => {}
+            _ if is_read => self.draft.invalidate(),
+            _ => {}
         }
         if end.is_none() {
             self.unfinished = Some(Unfinished::Scalar);
@@ -251,7 +329,7 @@ impl EventParser {
                 usage.set(field, value);
                 event.usage.get_or_insert_default().merge(usage.usage());
             }
-            Field::TokenIds => event.token_ids += u64::from(value != b"null"),
+            Field::TokenIds => event.token_ids += u64::from(matches!(value, [b'0'..=b'9', ..])),
             Field::EventType => event.set_name(value),
             Field::OutputType if value == b"reasoning" => out.text.discard(),
             Field::FinishReason if value == b"error" => event.set_error(),
@@ -265,8 +343,14 @@ impl EventParser {
 
     fn skip<'a>(&mut self, mut skipped: Skipped, rest: &'a [u8], out: &mut Collector) -> Rest<'a> {
         let after = skipped.pass(rest, &mut self.is_escaped);
-        if self.position.field == Field::Arguments {
-            out.event.text.add(rest.split_at(rest.len() - after.map_or(0, <[u8]>::len)).0);
+        let (field, unread) = (self.position.field, after.map_or(0, <[u8]>::len));
+        let (passed, _) = rest.split_at(rest.len() - unread);
+        if field == Field::Arguments {
+            out.event.text.add(passed);
+            self.draft.invalidate();
+        } else if passed.len() > 1 {
+            let value = ValueKind::Container { opening: skipped.opening };
+            self.draft.add(field, value, passed.len(), unread);
         }
         if after.is_none() {
             self.unfinished = Some(Unfinished::Skipped(skipped));
@@ -276,17 +360,25 @@ impl EventParser {
 }
 
 impl Skipped {
-    fn pass<'a>(&mut self, mut rest: &'a [u8], is_escaped: &mut bool) -> Rest<'a> {
+    pub(super) fn new(opening: u8) -> Self {
+        Self { opening, depth: 1, in_string: false }
+    }
+
+    pub(super) fn pass<'a>(&mut self, mut rest: &'a [u8], is_escaped: &mut bool) -> Rest<'a> {
         let closing = if self.opening == b'{' { b'}' } else { b']' };
         while self.depth > 0 {
-            if self.in_string {
-                rest = split_string(rest, is_escaped).1?;
-                self.in_string = false;
+            if *is_escaped {
+                rest = rest.get(1..)?;
+                *is_escaped = false;
             }
-            let found = memchr3(b'"', self.opening, closing, rest)?;
-            let (&byte, after) = rest.get(found..)?.split_first()?;
+            // Quotes are far more common than brackets, so they are counted instead of visited.
+            let found = memchr3(b'\\', self.opening, closing, rest);
+            let (between, from) = rest.split_at(found.unwrap_or(rest.len()));
+            self.in_string ^= memchr_iter(b'"', between).count() % 2 == 1;
+            let (&byte, after) = from.split_first()?;
             match byte {
-                b'"' => self.in_string = true,
+                b'\\' => *is_escaped = true,
+                _ if self.in_string => {}
                 _ if byte == closing => self.depth -= 1,
                 _ => self.depth += 1,
             }
@@ -294,6 +386,11 @@ impl Skipped {
         }
         Some(rest)
     }
+}
+
+#[inline]
+pub(super) fn scalar_end(bytes: &[u8]) -> Option<usize> {
+    bytes.iter().position(|byte| matches!(byte, b',' | b'}' | b']' | ..=b' '))
 }
 
 /// Splits `bytes` at the quote that ends the current string.
@@ -315,7 +412,11 @@ fn split_string<'a>(bytes: &'a [u8], is_escaped: &mut bool) -> (&'a [u8], Rest<'
 
 /// The start of the value that `piece` belongs to, once that is its last piece.
 #[inline]
-fn whole<'a>(earlier: &'a mut ShortBytes, piece: &'a [u8], is_last: bool) -> Option<&'a [u8]> {
+pub(super) fn whole<'a>(
+    earlier: &'a mut ShortBytes,
+    piece: &'a [u8],
+    is_last: bool,
+) -> Option<&'a [u8]> {
     if is_last && earlier.bytes().is_empty() {
         return Some(piece.get(..SHORT_BYTES_MAX).unwrap_or(piece));
     }

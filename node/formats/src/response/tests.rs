@@ -236,6 +236,17 @@ const PIECES: [&str; 34] = [
     "\n\n",
 ];
 
+/// Events in which each `T` stands for a text, and each `V` for another value.
+const SHAPES: [&str; 7] = [
+    "data: {\"choices\":[{\"index\":V,\"delta\":{\"content\":\"T\"},\"finish_reason\":\"T\"}],\"a\":V}\n\n",
+    "data: {\"choices\":[{\"delta\":{\"reasoning\":\"T\",\"reasoning_content\":\"T\"},\"logprobs\":{\"a\":V}}]}\n\n",
+    "data: {\"choices\":[{\"text\":\"T\",\"token_ids\":[V]}],\"usage\":{\"completion_tokens\":V}}\r\n\r\n",
+    "event: T\ndata: {\"index\":V,\"delta\":{\"text\":\"T\"},\"type\":\"content_block_delta\"}\n\n",
+    "data: {\"text\":\"T\",\"meta_info\":{\"prompt_tokens\":V,\"completion_tokens\":V}}\n\n",
+    "{\"message\":{\"content\":\"T\"},\"eval_count\":V,\"done\":V}\n",
+    "[{\"generated_text\":\"T\",\"usage\":{\"completion_tokens\":V}}]\n",
+];
+
 fn cut<'a>(body: &'a [u8], cuts: &[prop::sample::Index]) -> Vec<&'a [u8]> {
     let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(body.len() + 1)).collect();
     cuts.extend([0, body.len()]);
@@ -254,6 +265,28 @@ proptest! {
         let format = ResponseFormat::plain(Api::Chat);
         let whole = scan_as(format, body.as_bytes());
         prop_assert_eq!(scan_chunks(format, cut(body.as_bytes(), &cuts)), whole, "{:?}", body);
+    }
+
+    /// Events that arrive bytewise are always parsed, so this compares the two paths.
+    #[test]
+    fn templates_change_nothing(
+        shape in prop::sample::select(&SHAPES[..]),
+        events in prop::collection::vec(prop::collection::vec(0..24_usize, 4), 2..6),
+    ) {
+        let texts = ["", "\\n\\\"", "\\u0434 да", "error", "<think>", "a\",\"content\":\"b", "a\n", "\\"];
+        let values = ["0", "1", "null", "-1", "\"2\"", "[]", "{\"a\":\"}\"}", "3,\"error\":{}"];
+        let mut body = ":\n".to_owned();
+        for choices in events {
+            let mut event = shape.to_owned();
+            for pair in choices.chunks(2) {
+                event = event.replacen('T', texts.get(pair[0]).unwrap_or(&"a b"), 1);
+                event = event.replacen('V', values.get(pair[1]).unwrap_or(&"7"), 1);
+            }
+            body.push_str(&event);
+        }
+        for api in [Api::Chat, Api::Messages] {
+            scan(api, &body);
+        }
     }
 
     #[test]

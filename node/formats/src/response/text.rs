@@ -50,6 +50,7 @@ impl ReusableText {
         self.field == Some(field)
     }
 
+    #[inline]
     pub(super) fn push(&mut self, piece: &[u8]) {
         if let Some(unmatched) = self.unmatched {
             if piece.starts_with(unmatched) {

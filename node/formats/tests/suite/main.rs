@@ -101,6 +101,7 @@ fn the_events_of_a_stream_allocate_nothing() {
     let event = br#"data: {"choices":[{"delta":{"content":"a"}}],"usage":{"completion_tokens":1}}"#;
     let format = ResponseFormat { keeps_text: true, ..ResponseFormat::plain(Api::Chat) };
     let mut scanner = ResponseScanner::new(format);
+    // The first event becomes the template for the others.
     scanner.feed(event);
     let (tokens, allocated) =
         allocations_of(|| (0..100).map(|_| scanner.feed(event).tokens).sum::<u64>());
