@@ -3,18 +3,20 @@
 //! To add one, give it a row in [`ALL`] and in `docs/chaos.md`, call its check from [`Checker`],
 //! and add an `InjectedBug` that violates it.
 
+mod attempts;
 mod flow_control;
 mod observations;
 mod replication;
 mod requests;
+mod routing;
 
 use std::time::Duration;
 
-pub use self::observations::*;
+pub use self::{attempts::*, observations::*, routing::has_regained_traffic};
 
 /// The id and the statement of every invariant, as in `docs/chaos.md`.
 #[rustfmt::skip]
-pub const ALL: [(&str, &str); 21] = [
+pub const ALL: [(&str, &str); 24] = [
     ("A2", "A replica keeps picking while there is an endpoint, whatever happens to disks and other replicas"),
     ("A3", "Every request from a gateway gets exactly one reply, and its body back unchanged"),
     ("C1", "Replicas that have applied the same Raft log index hold the same prefix index"),
@@ -32,11 +34,17 @@ pub const ALL: [(&str, &str); 21] = [
     ("F5", "With flow control, no request stays queued while its replicas leave part of their share unused"),
     ("G1", "A stale load counts as unknown"),
     ("G2", "When faults stop, every replica soon knows the load of every endpoint"),
+    ("J1", "No request queues for long at one server while a healthy one that could respond as soon is idle"),
+    ("J2", "A server that fails, rejects, hangs or is slow loses its traffic within seconds, on all replicas, and regains it after it heals"),
     ("J3", "A cached prompt counts as its actual number of tokens, even after `blockSizeTokens` changes"),
+    ("J4", "One client's requests, however odd, do not change where other clients' requests go, beyond the load that they cause"),
     ("P1", "A picked endpoint is in the pool, and ready"),
     ("S2", "Prompt text is neither stored nor sent to other replicas"),
     ("S3", "No fault and no input ends a process"),
 ];
+
+/// The invariants that [`check_routing`] checks.
+pub const ROUTING: [&str; 3] = ["J1", "J2", "J4"];
 
 /// The result of checking one invariant. The error describes the violation.
 type Check = Result<(), String>;
@@ -128,6 +136,15 @@ pub fn check_experiment(outcome: &ExperimentOutcome) -> Verdict {
         }
         ExperimentOutcome::Split { .. } | ExperimentOutcome::Matched { .. } => Ok(()),
     }
+}
+
+/// Checks where the requests of a run with odd clients or servers have gone so far.
+pub fn check_routing(run: &RoutingObservation) -> Verdict {
+    first_violation([
+        ("J2", routing::traffic_follows_health(run)),
+        ("J1", routing::nobody_queues_beside_an_idle_server(run)),
+        ("J4", routing::odd_client_affects_nobody(run)),
+    ])
 }
 
 fn first_violation<const N: usize>(checks: [(&'static str, Check); N]) -> Verdict {

@@ -10,6 +10,7 @@
 //! | [`traffic`] | send requests at their recorded times | `cargo routing-benchmark` |
 //! | [`agents`] | are coding agents, which wait for each response | `cargo agents-benchmark` |
 //! | [`live`] | are those of [`traffic`], in real time | `cargo chaos live` |
+//! | `oddities` | are ordinary or odd, and check invariants | `cargo chaos simulate --routing` |
 
 #![expect(clippy::indexing_slicing, reason = "indexes come from the vectors that they index")]
 
@@ -17,7 +18,10 @@ pub mod agents;
 mod deployment;
 mod gateway;
 pub mod live;
+pub(crate) mod oddities;
 mod request;
+mod response;
+mod server_fault;
 mod servers;
 pub mod traffic;
 

@@ -9,6 +9,8 @@
 //!   -> overload (with flow control) -> rollout, or a server leaves -> experiment (a few seeds)
 //! ```
 //!
+//! The [`ROUTING_SEEDS`] have other phases, which `routing_benchmark::oddities` describes.
+//!
 //! The regression tests identify runs by their seed. Adding, removing or reordering a random draw
 //! changes what every seed does.
 #![expect(
@@ -66,10 +68,13 @@ use self::{
 pub use self::{
     injected_bug::InjectedBug,
     runner::{SeedReport, format_totals, run_all},
-    scenario::has_mistakes,
+    scenario::{ROUTING_SEEDS, has_mistakes},
     world::Violation,
 };
-use crate::invariants::{self, Limits};
+use crate::{
+    invariants::{self, Limits},
+    routing_benchmark::oddities,
+};
 
 const REPLICAS_MAX: usize = 5;
 
@@ -116,6 +121,9 @@ impl SimulationOutcome {
 
 /// Runs the simulation of `seed`, optionally with an injected bug.
 pub fn run(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationOutcome> {
+    if bug.map_or(ROUTING_SEEDS.contains(&seed), InjectedBug::is_in_routing) {
+        return oddities::run(seed, bug);
+    }
     clock::simulate(|| tokio::time::Instant::now().into_std());
     // Thread-local random state can only be seeded on a new thread.
     let running = thread::Builder::new().name(format!("seed-{seed}")).spawn(move || {

@@ -4,6 +4,7 @@
 use std::{
     io::{self, IsTerminal as _, Write as _},
     num::NonZeroUsize,
+    ops::Range,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
 };
@@ -13,7 +14,7 @@ use clap::error::ErrorKind;
 use super::{Outcome, PROGRAM, print, warn};
 use crate::{
     report,
-    simulation::{InjectedBug, SeedReport, format_totals, has_mistakes, run_all},
+    simulation::{InjectedBug, ROUTING_SEEDS, SeedReport, format_totals, has_mistakes, run_all},
 };
 
 #[derive(Debug, clap::Args)]
@@ -30,6 +31,9 @@ pub(super) struct Args {
     /// Use only the seeds in which an operator makes mistakes
     #[arg(long)]
     mistakes: bool,
+    /// Use only the seeds that test routing with odd clients and servers; they begin at 9000000000
+    #[arg(long, conflicts_with = "mistakes")]
+    routing: bool,
     /// Inject a bug that violates this invariant, such as C1, to check that it is detected
     #[arg(long, value_name = "INVARIANT")]
     inject: Option<InjectedBug>,
@@ -40,7 +44,10 @@ pub(super) fn run(args: &Args) -> Outcome {
     if args.from.checked_add(count as u64).is_none() {
         clap::Error::raw(ErrorKind::ValueValidation, "--from plus --seeds is too large\n").exit();
     }
-    let seeds = (args.from..u64::MAX).filter(|&seed| !args.mistakes || has_mistakes(seed));
+    let Range { start, end } = ROUTING_SEEDS;
+    let seeds =
+        if args.routing { start + args.from % (end - start)..end } else { args.from..u64::MAX };
+    let seeds = seeds.filter(|&seed| !args.mistakes || has_mistakes(seed));
     let jobs = args.jobs.or(thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get);
     let inject_flag = args.inject.map(|bug| format!(" --inject={bug}")).unwrap_or_default();
 

@@ -7,7 +7,7 @@ use super::{AllResults, FaultsRun, Saved, escaped, faults};
 use crate::{
     faults::FaultReport,
     invariants,
-    simulation::{SeedReport, format_totals},
+    simulation::{ROUTING_SEEDS, SeedReport, format_totals},
 };
 
 const STYLE: &str = "
@@ -83,7 +83,10 @@ fn verdicts(checked: impl Fn(&str) -> bool, violations: &[&str]) -> Verdicts {
 fn simulations_verdicts(reports: &[SeedReport]) -> Verdicts {
     let violations = reports.iter().filter_map(|report| report.violation.as_ref());
     let violations: Vec<_> = violations.map(|(id, _)| &**id).collect();
-    verdicts(|_| !reports.is_empty(), &violations)
+    let checks = |report: &SeedReport, id: &str| {
+        id == "S3" || ROUTING_SEEDS.contains(&report.seed) == invariants::ROUTING.contains(&id)
+    };
+    verdicts(|id| reports.iter().any(|report| checks(report, id)), &violations)
 }
 
 /// `also_checked` lists the invariants that only this environment can check, because it has access
@@ -143,6 +146,13 @@ mod tests {
             assert!(page.contains(part), "{part}");
         }
         assert!(!page.contains("http"), "the page loads no external resource");
+    }
+
+    #[test]
+    fn routing_runs_check_only_their_own_invariants() {
+        let checked = |seed| simulations_verdicts(&[SeedReport { seed, ..SeedReport::default() }]);
+        assert!(checked(ROUTING_SEEDS.start).into_keys().eq(["J1", "J2", "J4", "S3"]));
+        assert!(checked(0).contains_key("C1") && !checked(0).contains_key("J1"));
     }
 
     #[test]

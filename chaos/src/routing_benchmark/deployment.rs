@@ -6,7 +6,7 @@ use convoy_discovery::SOURCES;
 use convoy_picking::config::{self, ConfigSource, Overrides};
 use convoy_plugins::PLUGINS;
 use convoy_runtime::clock;
-use convoy_simulation::{Disks, SimulatedNetwork, address};
+use convoy_simulation::{Disks, NetworkTrace, SimulatedNetwork, address};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -192,6 +192,11 @@ impl<'a> Deployment<'a> {
         self.env.network.set_side(&address(0), 1);
         sleep(duration).await;
         self.env.network.heal();
+    }
+
+    /// A hash of all network traffic so far.
+    pub(super) fn trace(&self) -> NetworkTrace {
+        self.env.network.trace()
     }
 
     async fn replace(&mut self, number: usize) {

@@ -13,9 +13,9 @@ use std::{
     time::Duration,
 };
 
-use convoy_engine::engine::{SequenceProgress, SequenceRequest};
+use convoy_engine::engine::SequenceRequest;
 use convoy_fake_envoy::{messages, replies};
-use convoy_proto::ext_proc::{ProcessingResponse, processing_response::Response};
+use convoy_proto::ext_proc::{ProcessingRequest, ProcessingResponse, processing_response};
 use convoy_serving::{
     extproc::{PoolService, ThreadContext},
     queue::QueueVerdict,
@@ -25,7 +25,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     request::{Request, RequestId, response_messages},
-    servers::{ModelServers, Submission},
+    response::{Handling, Response, keep_alive},
+    servers::{ModelServers, Progress},
 };
 use crate::simulation::{
     ext_proc::SimulatedStream, gateway::COMPLETION_HEADERS, replica::ReplicaMetrics,
@@ -36,10 +37,15 @@ use crate::simulation::{
 pub(super) enum Event {
     /// It waits in a replica's queue.
     Queued,
+    /// It has reached the server with this number.
+    Forwarded {
+        server: usize,
+    },
     FirstToken {
         cached_tokens: usize,
     },
     Completed,
+    /// A replica or a server has responded with an error.
     Rejected {
         status: i32,
         retry_after: Option<Duration>,
@@ -50,6 +56,8 @@ pub(super) enum Event {
 
 /// The response of a gateway that reaches no replica, or loses a request's replica before the pick.
 const UNAVAILABLE: Event = Event::Rejected { status: 503, retry_after: None };
+
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The clients of a benchmark.
 pub(super) trait Clients {
@@ -102,12 +110,16 @@ pub(super) struct Gateway {
     /// Clients disconnect if they have no token after this time.
     pub(super) client_timeout: Option<Duration>,
     pub(super) reports_cached_tokens: bool,
+    /// If set, replicas do not see the responses that fail.
+    pub(super) hides_failures: bool,
     /// The replicas that run, by number.
     replicas: BTreeMap<usize, Connection>,
     requests: BTreeMap<RequestId, InFlight>,
     next_id: usize,
     /// The clients' deadlines, earliest first.
     deadlines: VecDeque<(Instant, RequestId)>,
+    /// When keep-alives are due, earliest first.
+    keep_alives: VecDeque<(Instant, RequestId)>,
     awaited_verdicts: FuturesUnordered<LocalBoxFuture<'static, (RequestId, Option<QueueVerdict>)>>,
     verdicts: Vec<(RequestId, QueueVerdict)>,
     /// What the clients have not been told yet.
@@ -129,11 +141,12 @@ struct InFlight {
     stage: Stage,
     prompt_tokens: usize,
     agent: Option<usize>,
+    response: Option<Response>,
 }
 
 enum Stage {
     AwaitsPick(SequenceRequest),
-    AwaitsToken(Submission),
+    AwaitsToken,
     Responding,
 }
 
@@ -151,10 +164,12 @@ impl Gateway {
             bypasses_replicas: false,
             client_timeout: None,
             reports_cached_tokens: true,
+            hides_failures: false,
             replicas: BTreeMap::new(),
             requests: BTreeMap::new(),
             next_id: 0,
             deadlines: VecDeque::new(),
+            keep_alives: VecDeque::new(),
             awaited_verdicts: FuturesUnordered::new(),
             verdicts: Vec::new(),
             events: Vec::new(),
@@ -185,11 +200,7 @@ impl Gateway {
     pub(super) fn disconnect(&mut self, replica: usize) {
         let affected = self.requests.extract_if(.., |_, request| request.is_at(replica));
         for (id, mut request) in affected.collect::<Vec<_>>() {
-            if let (Some((_, stream)), Some(connection)) =
-                (&mut request.stream, self.replicas.get_mut(&replica))
-            {
-                stream.stop_observing(connection.context());
-            }
+            request.stop_observing(&mut self.replicas);
             self.close_stream(&mut request);
             if let Stage::AwaitsPick(_) = request.stage {
                 self.events.push((id, UNAVAILABLE));
@@ -217,10 +228,9 @@ impl Gateway {
         let id = RequestId(self.next_id);
         self.next_id += 1;
         self.deadlines.extend(self.client_timeout.map(|timeout| (Instant::now() + timeout, id)));
-        let Request { body, sequence, agent } = request;
-        let prompt_tokens = sequence.prompt_tokens;
-        let mut request =
-            InFlight { stream: None, stage: Stage::AwaitsPick(sequence), prompt_tokens, agent };
+        let Request { body, sequence, agent, response } = request;
+        let (prompt_tokens, stage) = (sequence.prompt_tokens, Stage::AwaitsPick(sequence));
+        let mut request = InFlight { stream: None, stage, prompt_tokens, agent, response };
         if self.bypasses_replicas {
             let servers = self.servers.addresses();
             self.forward(id, request, servers[rotation % servers.len()])?;
@@ -238,6 +248,14 @@ impl Gateway {
         request.stream = Some((replica, stream));
         self.route(id, request, &replies.map_err(io::Error::other)?)?;
         Ok(id)
+    }
+
+    /// Ends a request whose client has disconnected.
+    pub(super) fn cancel(&mut self, id: RequestId) {
+        if let Some(mut request) = self.requests.remove(&id) {
+            self.servers.cancel(id);
+            self.close_stream(&mut request);
+        }
     }
 
     /// Acts on the replica's replies to a request.
@@ -260,12 +278,35 @@ impl Gateway {
         Ok(())
     }
 
-    fn forward(&mut self, id: RequestId, request: InFlight, to: SocketAddr) -> io::Result<()> {
-        let Stage::AwaitsPick(sequence) = request.stage else { return Ok(()) };
-        let submission = self.servers.submit(to, id, sequence, request.agent);
-        let submission = submission
+    fn forward(&mut self, id: RequestId, mut request: InFlight, to: SocketAddr) -> io::Result<()> {
+        let Stage::AwaitsPick(sequence) = mem::replace(&mut request.stage, Stage::AwaitsToken)
+        else {
+            return Ok(());
+        };
+        let (server, fault) = (self.servers.find(to))
             .ok_or_else(|| io::Error::other(format!("{to} was picked, and is no model server")))?;
-        self.requests.insert(id, InFlight { stage: Stage::AwaitsToken(submission), ..request });
+        self.events.push((id, Event::Forwarded { server }));
+        let begun = request.response.as_mut().map(|response| response.begin(fault));
+        let (handling, messages) = begun.unwrap_or((Handling::Generates, Vec::new()));
+        if self.hides_failures && matches!(handling, Handling::Fails(_)) {
+            request.stop_observing(&mut self.replicas);
+        } else {
+            request.respond(&mut self.replicas, messages);
+        }
+        match handling {
+            Handling::Generates => self.servers.submit(server, id, sequence, request.agent),
+            Handling::Hangs => {}
+            Handling::Fails(status) => {
+                self.close_stream(&mut request);
+                self.events
+                    .push((id, Event::Rejected { status: status.into(), retry_after: None }));
+                return Ok(());
+            }
+        }
+        if request.response.as_ref().is_some_and(|response| response.has_keep_alives) {
+            self.keep_alives.push_back((Instant::now() + KEEP_ALIVE_INTERVAL, id));
+        }
+        self.requests.insert(id, request);
         Ok(())
     }
 
@@ -281,8 +322,9 @@ impl Gateway {
         while self.deadlines.front().is_some_and(|&(_, id)| !self.awaits_token(id)) {
             self.deadlines.pop_front();
         }
-        let deadline = self.deadlines.front().map(|&(at, _)| at);
-        [deadline, self.servers.next_wakeup()].into_iter().flatten().min()
+        let [deadline, keep_alive] =
+            [&self.deadlines, &self.keep_alives].map(|times| times.front().map(|&(at, _)| at));
+        [deadline, keep_alive, self.servers.next_wakeup()].into_iter().flatten().min()
     }
 
     fn awaits_token(&self, id: RequestId) -> bool {
@@ -306,9 +348,10 @@ impl Gateway {
             });
             self.route(id, request, &replies.unwrap_or_default())?;
         }
-        for (id, progress) in self.servers.advance() {
-            self.on_progress(id, progress);
+        for progress in self.servers.advance() {
+            self.on_progress(progress);
         }
+        self.send_keep_alives();
         self.disconnect_late_clients();
         Ok(())
     }
@@ -318,36 +361,43 @@ impl Gateway {
             && deadline <= Instant::now()
         {
             self.deadlines.pop_front();
-            if self.awaits_token(id)
-                && let Some(mut request) = self.requests.remove(&id)
-            {
-                if let Stage::AwaitsToken(submission) = request.stage {
-                    self.servers.cancel(submission);
-                }
-                self.close_stream(&mut request);
+            if self.awaits_token(id) {
+                self.cancel(id);
                 self.events.push((id, Event::TimedOut));
             }
         }
     }
 
-    /// Passes a response's first or last token through its replica to its client.
-    fn on_progress(&mut self, id: RequestId, progress: SequenceProgress) {
-        let Some(request) = self.requests.get_mut(&id) else { return };
-        if let Some((replica, stream)) = &mut request.stream
-            && let Some(connection) = self.replicas.get_mut(replica)
+    fn send_keep_alives(&mut self) {
+        while let Some(&(due, id)) = self.keep_alives.front()
+            && due <= Instant::now()
         {
-            let messages =
-                response_messages(request.prompt_tokens, progress, self.reports_cached_tokens);
-            // The fault simulations check these replies.
-            let _replies = stream.send(connection.context(), messages);
+            self.keep_alives.pop_front();
+            if let Some(request) = self.requests.get_mut(&id)
+                && matches!(request.stage, Stage::AwaitsToken)
+            {
+                request.respond(&mut self.replicas, vec![keep_alive()]);
+                self.keep_alives.push_back((Instant::now() + KEEP_ALIVE_INTERVAL, id));
+            }
         }
-        if progress.output_tokens == 1 {
+    }
+
+    /// Passes a response's new tokens through its replica to its client.
+    fn on_progress(&mut self, Progress { id, choice, progress }: Progress) {
+        let Some(request) = self.requests.get_mut(&id) else { return };
+        let (messages, is_complete) = match &mut request.response {
+            Some(response) => (response.on_progress(choice, progress), response.is_complete()),
+            None => (
+                response_messages(request.prompt_tokens, progress, self.reports_cached_tokens),
+                progress.finish.is_some(),
+            ),
+        };
+        request.respond(&mut self.replicas, messages);
+        if choice == 0 && progress.output_tokens == 1 {
             request.stage = Stage::Responding;
             self.events.push((id, Event::FirstToken { cached_tokens: progress.cached_tokens }));
         }
-        if progress.finish.is_some()
-            && let Some(mut request) = self.requests.remove(&id)
-        {
+        if is_complete && let Some(mut request) = self.requests.remove(&id) {
             self.close_stream(&mut request);
             self.events.push((id, Event::Completed));
         }
@@ -355,6 +405,28 @@ impl Gateway {
 }
 
 impl InFlight {
+    /// Passes parts of the response through the request's replica, if one observes it.
+    fn respond(
+        &mut self,
+        replicas: &mut BTreeMap<usize, Connection>,
+        messages: Vec<ProcessingRequest>,
+    ) {
+        if let Some((replica, stream)) = &mut self.stream
+            && let Some(connection) = replicas.get_mut(replica)
+        {
+            // The fault simulations check these replies.
+            let _replies = stream.send(connection.context(), messages);
+        }
+    }
+
+    fn stop_observing(&mut self, replicas: &mut BTreeMap<usize, Connection>) {
+        if let Some((replica, stream)) = &mut self.stream
+            && let Some(connection) = replicas.get_mut(replica)
+        {
+            stream.stop_observing(connection.context());
+        }
+    }
+
     fn is_at(&self, replica: usize) -> bool {
         self.stream.as_ref().is_some_and(|(number, _)| *number == replica)
     }
@@ -372,7 +444,9 @@ fn rejection(replies: &[ProcessingResponse]) -> Event {
 }
 
 fn retry_after(reply: &ProcessingResponse) -> Option<Duration> {
-    let Some(Response::ImmediateResponse(immediate)) = &reply.response else { return None };
+    let Some(processing_response::Response::ImmediateResponse(immediate)) = &reply.response else {
+        return None;
+    };
     let options = &immediate.headers.as_ref()?.set_headers;
     let mut headers = options.iter().filter_map(|option| option.header.as_ref());
     let value = &headers.find(|header| header.key == "retry-after")?.raw_value;

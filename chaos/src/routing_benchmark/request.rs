@@ -9,6 +9,7 @@ use convoy_engine::{
 use convoy_fake_envoy::messages::{END, MORE, response_body, response_headers};
 use convoy_proto::ext_proc::ProcessingRequest;
 
+use super::response::Response;
 use crate::simulation::gateway::MODEL;
 
 /// The number of one attempt to send a request.
@@ -23,6 +24,8 @@ pub(super) struct Request {
     pub(super) sequence: SequenceRequest,
     /// The agent whose output tokens the response counts as.
     pub(super) agent: Option<usize>,
+    /// If `None`, its replica sees only the [`response_messages`], and it meets no server's fault.
+    pub(super) response: Option<Response>,
 }
 
 impl Request {
@@ -34,6 +37,7 @@ impl Request {
             body: body(prompt.len(), |body| body.extend_from_slice(prompt.as_bytes())),
             sequence: sequence(chain, tokens.len(), output_tokens),
             agent: None,
+            response: None,
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    fmt, io,
+    fmt, io, iter,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -19,11 +19,14 @@ use convoy_engine::{
 };
 use convoy_scrape::{Dial, DialledSocket};
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::request::RequestId;
+use super::{
+    request::RequestId,
+    server_fault::{DECODE_SLOWDOWN, SLOW_SCRAPE, ServerFault, WARM_UP},
+};
 use crate::simulation::{
-    engines::connect_in_memory,
+    engines::{SCRAPE_LATENCY, connect_in_memory},
     pool::{self, SimulatedDiscovery},
 };
 
@@ -90,11 +93,12 @@ pub(super) struct ModelServers {
     origin: Instant,
 }
 
-/// A request at an engine.
+/// How far one choice of a request has come.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Submission {
-    server: usize,
-    sequence: SequenceId,
+pub(super) struct Progress {
+    pub(super) id: RequestId,
+    pub(super) choice: usize,
+    pub(super) progress: SequenceProgress,
 }
 
 /// What all servers have done since the start.
@@ -124,8 +128,10 @@ struct State {
 
 #[derive(Default)]
 struct Output {
-    /// First and last tokens that the gateway has not taken yet.
-    progress: Vec<(RequestId, SequenceProgress)>,
+    /// What the gateway has not taken yet.
+    progress: Vec<Progress>,
+    /// If set, there is progress after every so many tokens, and not only at the first and last.
+    chunk_tokens: Option<usize>,
     tokens_by_agent: Vec<u64>,
     /// A reusable buffer for the tokens of one step.
     step: Vec<(SequenceId, SequenceProgress)>,
@@ -135,8 +141,9 @@ struct ModelServer {
     address: SocketAddr,
     engine: SimulatedEngine,
     step: Option<Step>,
-    /// Each sequence's request and agent.
-    requests: BTreeMap<SequenceId, (RequestId, Option<usize>)>,
+    /// Each sequence's request, choice and agent.
+    requests: BTreeMap<SequenceId, (RequestId, usize, Option<usize>)>,
+    fault: Option<ServerFault>,
     joined_at: Duration,
     left_at: Option<Duration>,
 }
@@ -181,6 +188,7 @@ impl ModelServers {
                 engine: SimulatedEngine::new(state.settings.clone()),
                 step: None,
                 requests: BTreeMap::new(),
+                fault: None,
                 joined_at: now,
                 left_at: None,
             });
@@ -196,29 +204,68 @@ impl ModelServers {
         self.lock().in_pool().map(|(_, server)| server.address).collect()
     }
 
-    /// Queues a request at `endpoint`, or returns `None` if there is no such server.
+    /// Lists `server` as not ready, and all others as ready.
+    pub(super) fn mark_unready(&self, server: Option<usize>) {
+        let address = server.map(|number| self.lock().servers[number].address);
+        let mut listed = self.discovery.get();
+        for endpoint in &mut listed {
+            endpoint.ready = Some(endpoint.key.address) != address;
+        }
+        self.discovery.set(listed);
+    }
+
+    /// Reports the progress of responses after every `chunk_tokens` tokens, too.
+    pub(super) fn report_every(&self, chunk_tokens: usize) {
+        self.lock().output.chunk_tokens = Some(chunk_tokens);
+    }
+
+    /// Gives a server a fault, or heals it.
+    pub(super) fn set_fault(&self, number: usize, fault: Option<ServerFault>) {
+        let State { settings, servers, output, .. } = &mut *self.lock();
+        let server = &mut servers[number];
+        server.advance(self.now(), output);
+        if std::mem::replace(&mut server.fault, fault) == Some(ServerFault::Sleeps) {
+            (server.engine, server.step) = (SimulatedEngine::new(settings.clone()), None);
+            server.requests.clear();
+        }
+        let mut timing = settings.timing;
+        if fault == Some(ServerFault::SlowDecode) {
+            timing.inter_token_latency *= DECODE_SLOWDOWN;
+        }
+        server.engine.set_timing(timing);
+    }
+
+    /// The number and the fault of the server at `address`.
+    pub(super) fn find(&self, address: SocketAddr) -> Option<(usize, Option<ServerFault>)> {
+        let state = self.lock();
+        let number = state.servers.iter().position(|server| server.address == address)?;
+        Some((number, state.servers[number].fault))
+    }
+
+    /// Queues one sequence for each choice of a request.
     pub(super) fn submit(
         &self,
-        endpoint: SocketAddr,
+        number: usize,
         id: RequestId,
         sequence: SequenceRequest,
         agent: Option<usize>,
-    ) -> Option<Submission> {
-        let (now, mut state) = (self.now(), self.lock());
-        let number = state.servers.iter().position(|server| server.address == endpoint)?;
-        let server = &mut state.servers[number];
-        let sequence = server.engine.submit(sequence, now);
-        server.requests.insert(sequence, (id, agent));
+    ) {
+        let (now, choices) = (self.now(), sequence.choices_requested);
+        let server = &mut self.lock().servers[number];
+        for (choice, sequence) in iter::repeat_n(sequence, choices).enumerate() {
+            server.requests.insert(server.engine.submit(sequence, now), (id, choice, agent));
+        }
         if server.step.is_none() {
             server.begin_step(now);
         }
-        Some(Submission { server: number, sequence })
     }
 
-    pub(super) fn cancel(&self, submission: Submission) {
-        let server = &mut self.lock().servers[submission.server];
-        server.engine.cancel(submission.sequence, self.now());
-        server.requests.remove(&submission.sequence);
+    pub(super) fn cancel(&self, id: RequestId) {
+        for server in &mut self.lock().servers {
+            for (sequence, _) in server.requests.extract_if(.., |_, request| request.0 == id) {
+                server.engine.cancel(sequence, self.now());
+            }
+        }
     }
 
     pub(super) fn next_step_end(&self) -> Option<Instant> {
@@ -229,7 +276,9 @@ impl ModelServers {
 
     /// No response starts or ends before this time, unless a request is submitted or cancelled.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
-        Some(self.origin + self.lock().servers.iter().filter_map(ModelServer::next_wakeup).min()?)
+        let State { servers, output, .. } = &*self.lock();
+        let wakeups = servers.iter().filter_map(|server| server.next_wakeup(output.chunk_tokens));
+        Some(self.origin + wakeups.min()?)
     }
 
     /// Runs the steps that ended before the current millisecond. Call it before
@@ -238,8 +287,8 @@ impl ModelServers {
         self.lock().advance(self.now().saturating_sub(TICK));
     }
 
-    /// Runs the steps that are due, and returns the responses' first and last tokens.
-    pub(super) fn advance(&self) -> Vec<(RequestId, SequenceProgress)> {
+    /// Runs the steps that are due, and returns the responses' progress.
+    pub(super) fn advance(&self) -> Vec<Progress> {
         let mut state = self.lock();
         state.advance(self.now());
         std::mem::take(&mut state.output.progress)
@@ -262,18 +311,25 @@ impl ModelServers {
         self.lock().servers.iter().map(|server| server.engine.counters().submitted).collect()
     }
 
-    fn gauges(&self, address: SocketAddr) -> Option<Gauges> {
+    fn scrape_latency(&self, address: SocketAddr) -> Duration {
+        let is_slow = matches!(self.find(address), Some((_, Some(ServerFault::SlowMetrics))));
+        if is_slow { SLOW_SCRAPE } else { SCRAPE_LATENCY }
+    }
+
+    fn metrics(&self, address: SocketAddr) -> Option<String> {
         let State { settings, claimed_blocks, servers, output } = &mut *self.lock();
         let server = servers.iter_mut().find(|server| server.address == address)?;
         server.advance(self.now(), output);
         let used = u32::try_from(server.engine.cache().used()).unwrap_or(u32::MAX);
-        Some(Gauges {
+        let gauges = Gauges {
             running: server.engine.running(),
             waiting: server.engine.waiting(),
             kv_usage: f64::from(used) / f64::from(settings.usable_blocks()),
             cache: Some((settings.block_tokens, *claimed_blocks)),
             started_s: Some(1.0),
-        })
+        };
+        let is_awake = u8::from(server.fault != Some(ServerFault::Sleeps));
+        Some(format!("{gauges}vllm:engine_sleep_state{{sleep_state=\"awake\"}} {is_awake}\n"))
     }
 }
 
@@ -292,7 +348,10 @@ impl State {
 impl ModelServer {
     fn begin_step(&mut self, now: Duration) {
         let duration = self.engine.begin_step(now);
-        self.step = duration.map(|duration| Step { ends_at: now + duration, duration });
+        self.step = duration.map(|duration| {
+            let warms_up = self.fault.take_if(|fault| *fault == ServerFault::WarmsUp).is_some();
+            Step { ends_at: now + if warms_up { WARM_UP } else { duration }, duration }
+        });
     }
 
     fn advance(&mut self, until: Duration, output: &mut Output) {
@@ -302,14 +361,17 @@ impl ModelServer {
             let now = round_up(step.ends_at);
             self.engine.end_step(now, &mut output.step);
             for (sequence, progress) in output.step.drain(..) {
-                let Some(&(id, agent)) = self.requests.get(&sequence) else { continue };
+                let Some(&(id, choice, agent)) = self.requests.get(&sequence) else { continue };
                 if let Some(agent) = agent {
                     let tokens = &mut output.tokens_by_agent;
                     tokens.resize(tokens.len().max(agent + 1), 0);
                     tokens[agent] += 1;
                 }
-                if progress.output_tokens == 1 || progress.finish.is_some() {
-                    output.progress.push((id, progress));
+                let interval = output.chunk_tokens.unwrap_or(usize::MAX);
+                if (progress.output_tokens - 1).is_multiple_of(interval)
+                    || progress.finish.is_some()
+                {
+                    output.progress.push(Progress { id, choice, progress });
                 }
                 if progress.finish.is_some() {
                     self.requests.remove(&sequence);
@@ -319,9 +381,10 @@ impl ModelServer {
         }
     }
 
-    fn next_wakeup(&self) -> Option<Duration> {
+    fn next_wakeup(&self, chunk_tokens: Option<usize>) -> Option<Duration> {
         let Step { ends_at, duration } = self.step?;
-        let steps = u32::try_from(self.engine.uneventful_steps()).unwrap_or(u32::MAX);
+        let steps = self.engine.uneventful_steps().min(chunk_tokens.unwrap_or(usize::MAX));
+        let steps = u32::try_from(steps).unwrap_or(u32::MAX);
         Some(ends_at + round_up(duration) * steps)
     }
 }
@@ -340,7 +403,13 @@ impl Dial for ModelServers {
         let servers = self.clone();
         Box::pin(async move {
             let address = SocketAddr::new(host.parse().map_err(io::Error::other)?, port);
-            Ok(connect_in_memory(move || servers.gauges(address)))
+            Ok(connect_in_memory(move || {
+                let servers = servers.clone();
+                async move {
+                    sleep(servers.scrape_latency(address)).await;
+                    servers.metrics(address)
+                }
+            }))
         })
     }
 }

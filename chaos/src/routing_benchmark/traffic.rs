@@ -258,7 +258,7 @@ impl Clients for RecordedClients<'_> {
         let Some(&(recorded, sent_at)) = self.in_flight.get(&id) else { return };
         let report = &mut self.report;
         match event {
-            Event::Queued => return,
+            Event::Queued | Event::Forwarded { .. } => return,
             Event::FirstToken { cached_tokens } => {
                 if self.times.is_measured(recorded) {
                     report.ttfts.push(sent_at.elapsed());

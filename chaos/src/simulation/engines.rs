@@ -20,7 +20,7 @@ use super::pool;
 const CACHE_BLOCKS: u32 = 50_000;
 
 /// How long a scrape takes.
-const SCRAPE_LATENCY: Duration = Duration::from_millis(1);
+pub(crate) const SCRAPE_LATENCY: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Engine {
@@ -75,19 +75,13 @@ impl Engines {
     }
 }
 
-/// Returns an in-memory connection on which scrapes get `gauges`. It closes when they are `None`.
-pub(crate) fn connect_in_memory(
-    gauges: impl Fn() -> Option<Gauges> + Clone + Send + 'static,
+/// Returns an in-memory connection on which scrapes get `metrics`. It closes when they are `None`.
+pub(crate) fn connect_in_memory<F: Future<Output = Option<String>> + Send + 'static>(
+    metrics: impl Fn() -> F + Send + 'static,
 ) -> Box<dyn DialledSocket> {
     let (client, server) = tokio::io::duplex(16 << 10);
     #[expect(clippy::disallowed_methods, reason = "the task ends with the connection")]
-    tokio::spawn(serve_metrics(server, move || {
-        let gauges = gauges.clone();
-        async move {
-            sleep(SCRAPE_LATENCY).await;
-            Some(gauges()?.to_string())
-        }
-    }));
+    tokio::spawn(serve_metrics(server, metrics));
     Box::new(client)
 }
 
@@ -111,7 +105,14 @@ impl Dial for Engines {
                 engines.lock().iter().find(|engine| engine.address.to_string() == address).cloned();
             let engine = known.filter(|engine| engine.is_up);
             let engine = engine.ok_or(ErrorKind::ConnectionRefused)?;
-            Ok(connect_in_memory(move || engines.gauges(engine.address, engine.started_s)))
+            let Engine { address, started_s, .. } = engine;
+            Ok(connect_in_memory(move || {
+                let engines = engines.clone();
+                async move {
+                    sleep(SCRAPE_LATENCY).await;
+                    Some(engines.gauges(address, started_s)?.to_string())
+                }
+            }))
         })
     }
 }

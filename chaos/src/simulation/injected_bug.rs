@@ -40,8 +40,14 @@ pub enum InjectedBug {
     StaleLoads,
     /// G2: a model server stays unreachable after the faults.
     UnreachableServer,
+    /// J1: the configuration scores only cached prefixes.
+    IgnoredLoads,
+    /// J2: the gateway does not show the replicas the responses that fail.
+    HiddenFailures,
     /// J3: a matched block counts eight times.
     LargerMatches,
+    /// J4: a health check marks a server as not ready when any request fails there.
+    EjectionByStatus,
     /// P1: some picks name an endpoint outside the pool.
     PicksOutsidePool,
     /// S2: a prompt is sent to another replica.
@@ -52,7 +58,7 @@ pub enum InjectedBug {
 
 impl InjectedBug {
     /// Every bug, with the id of the invariant that it violates.
-    pub const ALL: [(&str, Self); 21] = [
+    pub const ALL: [(&str, Self); 24] = [
         ("A2", Self::SpuriousRejections),
         ("A3", Self::LostReplies),
         ("C1", Self::CorruptEntry),
@@ -70,11 +76,19 @@ impl InjectedBug {
         ("F5", Self::SmallerCapacity),
         ("G1", Self::StaleLoads),
         ("G2", Self::UnreachableServer),
+        ("J1", Self::IgnoredLoads),
+        ("J2", Self::HiddenFailures),
         ("J3", Self::LargerMatches),
+        ("J4", Self::EjectionByStatus),
         ("P1", Self::PicksOutsidePool),
         ("S2", Self::Leak),
         ("S3", Self::DeadActors),
     ];
+
+    /// Whether the bug can only show in a run that tests routing.
+    pub(super) fn is_in_routing(self) -> bool {
+        matches!(self, Self::IgnoredLoads | Self::HiddenFailures | Self::EjectionByStatus)
+    }
 
     /// Whether the bug can only show in a run with flow control.
     pub(super) fn needs_flow_control(self) -> bool {

@@ -3,7 +3,7 @@
 //! The scenario is computed from the seed instead of being drawn, so that adding one does not
 //! change the runs of other seeds.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use super::{
     REPLICAS_MAX,
@@ -11,9 +11,13 @@ use super::{
     release::{AFTER_ROLLOUT, BEFORE_ROLLOUT, Release},
 };
 
+/// The seeds whose runs test routing, with odd clients and servers instead of the basic faults.
+pub const ROUTING_SEEDS: Range<u64> = 9_000_000_000..10_000_000_000;
+
 /// Whether an operator makes mistakes in the run of `seed`.
 pub fn has_mistakes(seed: u64) -> bool {
-    matches!(Scenario::for_seed(seed, false), Scenario::Mistakes | Scenario::Reconfigured)
+    !ROUTING_SEEDS.contains(&seed)
+        && matches!(Scenario::for_seed(seed, false), Scenario::Mistakes | Scenario::Reconfigured)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

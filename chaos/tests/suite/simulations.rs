@@ -13,7 +13,7 @@ use std::{
 
 use convoy_chaos::{
     invariants,
-    simulation::{InjectedBug, SeedReport, run_all},
+    simulation::{InjectedBug, ROUTING_SEEDS, SeedReport, run_all},
 };
 
 fn run(bug: Option<InjectedBug>, seeds: impl Iterator<Item = u64> + Send) -> Vec<SeedReport> {
@@ -81,11 +81,21 @@ fn regression_seeds_violate_no_invariant() {
     }
 }
 
+/// A server that lacks the model, and a client whose requests fail everywhere.
+#[test]
+fn odd_servers_and_clients_violate_no_invariant() {
+    for report in run(None, [0, 17].into_iter().map(|kind| ROUTING_SEEDS.start + kind)) {
+        assert_eq!(report.violation, None, "seed {}", report.seed);
+    }
+}
+
 /// A seed that is known to expose `bug`.
 fn recorded_seed(bug: InjectedBug) -> u64 {
     match &*bug.to_string() {
         "C6" | "G2" => 1,
         "C5" | "C7" | "F4" => 3,
+        "J1" => 24,
+        "J4" => 17,
         _ => 0,
     }
 }

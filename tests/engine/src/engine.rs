@@ -208,6 +208,12 @@ impl SimulatedEngine {
         shortest.saturating_sub(1).min(before_preemption)
     }
 
+    /// Changes the latency model from the next step on.
+    pub fn set_timing(&mut self, timing: EngineTiming) {
+        self.settings.timing = timing;
+        self.is_steady = false;
+    }
+
     pub fn running(&self) -> usize {
         self.running.len()
     }

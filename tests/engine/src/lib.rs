@@ -13,9 +13,9 @@
 //!   reports only those of the last.
 //! - Latencies come from a simple model ([`settings::EngineTiming`]), not from a measured GPU.
 //!
-//! [`tokens`], [`cache`] and the scheduler in [`engine`] are pure, so they also run in simulated
-//! time. [`BoundModelServer`] runs them in real time behind HTTP, [`control`] injects faults, and
-//! [`command_line`] is the `model-server` program. [`stub`] serves only `/metrics`.
+//! [`tokens`], [`cache`], [`responses`] and the scheduler in [`engine`] are pure, so they also run
+//! in simulated time. [`BoundModelServer`] runs them in real time behind HTTP, [`control`] injects
+//! faults, and [`command_line`] is the `model-server` program. [`stub`] serves only `/metrics`.
 
 pub mod adapters;
 mod body;
@@ -29,7 +29,7 @@ mod generate;
 mod http;
 pub mod metrics;
 pub mod openai;
-mod responses;
+pub mod responses;
 mod sequence;
 mod server;
 pub mod settings;

@@ -11,17 +11,17 @@ use super::tokens::output_text;
 
 /// The fields that all parts of one response share.
 #[derive(Clone, Debug)]
-pub(super) struct ResponseHead {
-    pub(super) api: TextApi,
-    pub(super) id: String,
+pub struct ResponseHead {
+    pub api: TextApi,
+    pub id: String,
     /// Seconds since 1970.
-    pub(super) created: u64,
-    pub(super) model: String,
+    pub created: u64,
+    pub model: String,
     /// Determines the text of each choice; see [`output_text`]. Choices of one prompt are adjacent.
-    pub(super) fingerprints: Vec<u64>,
-    pub(super) choices_per_prompt: usize,
+    pub fingerprints: Vec<u64>,
+    pub choices_per_prompt: usize,
     /// The length of each prompt.
-    pub(super) prompt_tokens: Vec<usize>,
+    pub prompt_tokens: Vec<usize>,
 }
 
 /// A non-streaming response, with its fields in vLLM's order.
@@ -68,7 +68,7 @@ struct PromptTokensDetails {
 
 impl ResponseHead {
     /// Returns the body of a non-streaming response.
-    pub(super) fn full_body(&self, progress: &[SequenceProgress]) -> String {
+    pub fn full_body(&self, progress: &[SequenceProgress]) -> String {
         let object = match self.api {
             TextApi::Completions => "text_completion",
             TextApi::Chat => "chat.completion",
@@ -129,7 +129,7 @@ fn json(value: &impl Serialize) -> String {
 
 /// Writes the events of one stream.
 #[derive(Debug)]
-pub(super) struct Events {
+pub struct Events {
     response: ResponseHead,
     usage: StreamUsage,
     /// The start of every event, up to its choices.
@@ -139,7 +139,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn new(response: ResponseHead, usage: StreamUsage) -> Self {
+    pub fn new(response: ResponseHead, usage: StreamUsage) -> Self {
         let object = match response.api {
             TextApi::Completions => "text_completion",
             TextApi::Chat => "chat.completion.chunk",
@@ -153,17 +153,12 @@ impl Events {
         Self { written: vec![0; response.fingerprints.len()], response, usage, event_prefix }
     }
 
-    pub(super) fn tokens_written(&self) -> usize {
+    pub fn tokens_written(&self) -> usize {
         self.written.iter().sum()
     }
 
     /// Appends one event per new token in `progress`, but at most `tokens_max` events.
-    pub(super) fn write(
-        &mut self,
-        progress: &[SequenceProgress],
-        tokens_max: usize,
-        events: &mut String,
-    ) {
+    pub fn write(&mut self, progress: &[SequenceProgress], tokens_max: usize, events: &mut String) {
         let mut tokens_left = tokens_max;
         for (index, choice) in progress.iter().enumerate() {
             let written = self.written.get(index).copied().unwrap_or(usize::MAX);
@@ -230,7 +225,7 @@ impl Events {
     }
 
     /// Appends the events that follow the last token.
-    pub(super) fn write_end(&self, progress: &[SequenceProgress], events: &mut String) {
+    pub fn write_end(&self, progress: &[SequenceProgress], events: &mut String) {
         if self.usage != StreamUsage::Nowhere {
             let usage = json(&self.response.usage(progress));
             push(events, format_args!("{}],\"usage\":{usage}}}\n\n", self.event_prefix));

@@ -487,6 +487,9 @@ impl Clients for AgentClients<'_> {
     fn on_event(&mut self, id: RequestId, event: Event) {
         let Some(mut call) = self.in_flight.remove(&id) else { return };
         match event {
+            Event::Forwarded { .. } => {
+                self.in_flight.insert(id, call);
+            }
             Event::Queued => {
                 self.in_flight.insert(id, Call { was_queued: true, ..call });
             }

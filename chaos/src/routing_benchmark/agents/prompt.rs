@@ -34,7 +34,7 @@ pub(super) fn request(turn: &Turn<'_>, number: usize, replay: u64, agent: usize)
         .map(|keys| keys.iter().copied().fold(0, mix));
     let chain = TokenChain::of_block_ids(ids, tokens % ENGINE_BLOCK_TOKENS, ENGINE_BLOCK_TOKENS);
     let sequence = request::sequence(chain, tokens, turn.recorded.output_tokens);
-    Request { body, sequence, agent: Some(agent) }
+    Request { body, sequence, agent: Some(agent), response: None }
 }
 
 /// The keys of the prompt's blocks, including a partial last one.
