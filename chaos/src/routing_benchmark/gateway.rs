@@ -383,7 +383,7 @@ impl Gateway {
     }
 
     /// Passes a response's new tokens through its replica to its client.
-    fn on_progress(&mut self, Progress { id, choice, progress }: Progress) {
+    fn on_progress(&mut self, Progress { id, choice, sequence: progress }: Progress) {
         let Some(request) = self.requests.get_mut(&id) else { return };
         let (messages, is_complete) = match &mut request.response {
             Some(response) => (response.on_progress(choice, progress), response.is_complete()),

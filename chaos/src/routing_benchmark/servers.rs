@@ -98,7 +98,7 @@ pub(super) struct ModelServers {
 pub(super) struct Progress {
     pub(super) id: RequestId,
     pub(super) choice: usize,
-    pub(super) progress: SequenceProgress,
+    pub(super) sequence: SequenceProgress,
 }
 
 /// What all servers have done since the start.
@@ -371,7 +371,7 @@ impl ModelServer {
                 if (progress.output_tokens - 1).is_multiple_of(interval)
                     || progress.finish.is_some()
                 {
-                    output.progress.push(Progress { id, choice, progress });
+                    output.progress.push(Progress { id, choice, sequence: progress });
                 }
                 if progress.finish.is_some() {
                     self.requests.remove(&sequence);

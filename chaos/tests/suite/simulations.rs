@@ -94,7 +94,7 @@ fn recorded_seed(bug: InjectedBug) -> u64 {
     match &*bug.to_string() {
         "C6" | "G2" => 1,
         "C5" | "C7" | "F4" => 3,
-        "J1" => 24,
+        "J1" => 23,
         "J4" => 17,
         _ => 0,
     }
