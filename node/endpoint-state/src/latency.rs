@@ -1,5 +1,5 @@
-//! The latency model. Its TTFT model predicts an endpoint's time to first token, and it tracks the
-//! pool's time per output token (TPOT).
+//! The latency model. It predicts an endpoint's time to first token (TTFT), and compares its time
+//! per output token (TPOT) with that of the others.
 //!
 //! ```text
 //! TTFT    = backlog + wait for a batch slot + s · prefill(request)
@@ -11,18 +11,20 @@
 //!
 //! A *busy period*, as in queueing theory, lasts from the first prompt that an idle engine gets
 //! until every prompt sent there has its first token. Its length measures the prefill speed,
-//! however the engine orders and batches the prompts.
+//! however the engine orders and batches the prompts. A long one is timed in *segments*, so that an
+//! engine that is never idle is measured, too.
 //!
 //! A prefill is *unobserved* if its first token cannot be seen, as with a non-streaming response.
 //! It counts as done when its estimated time has passed.
 //!
 //! A [`RequestTracker`] records each request in the endpoint's [`LatencyModel`]. All its fields are
-//! sums, so the reports of peers can be added. The [`LatencyEstimator`] periodically collects the
+//! sums, so the reports of peers can be added. The [`LatencyEstimator`] periodically reads the
 //! observations of all endpoints and fits the coefficients.
 //!
 //! Replicas share this state as *rows*: one replica's values for one endpoint (see `gossip.rs`).
 
 mod estimator;
+mod observations;
 mod prefill;
 mod tracker;
 
@@ -34,20 +36,29 @@ use std::{
     time::{Duration, Instant},
 };
 
-use self::prefill::AtomicPrefillWork;
 pub use self::{
     estimator::{LatencyEstimator, ObservedEndpoint},
+    observations::{DecodeSample, Observations, TimedWork, Traffic},
     prefill::{PoolLatency, PrefillWork},
     tracker::{PrefillEstimate, RequestTracker},
+};
+use self::{
+    observations::{AtomicDecodeSample, AtomicObservations},
+    prefill::AtomicPrefillWork,
 };
 use crate::{
     EndpointState,
     counters::{counter_set, float, micros, non_negative, seconds},
     gossiped::{Gossiped, PendingChanges, ReceiveContext, wire_row},
+    load::ProjectedLoad,
 };
 
-/// A response with fewer tokens is too short to set the best TPOT.
-const BEST_TPOT_TOKENS_MIN: u64 = 16;
+/// A segment of a busy period is at least this long. A step that ends one prompt also begins the
+/// next, and the error from that must be small.
+const SEGMENT_MIN_US: u64 = 2_000_000;
+
+/// A response is a sign of life for this long.
+const SIGN_OF_LIFE_US: u64 = 60_000_000;
 
 /// The backlog is at least this share of the pending prefill time, however overdue that is.
 const BACKLOG_SHARE_MIN: f64 = 0.1;
@@ -70,11 +81,20 @@ pub struct LatencyModel {
     /// When the unobserved prefills should all be done.
     unobserved_until_us: AtomicU64,
     period: BusyPeriod,
+    /// The length of all busy periods that have ended.
+    busy_us: AtomicU64,
+    /// When the engine last sent tokens to any replica, plus one; 0 if it never has.
+    responded_us: AtomicU64,
+    /// When the first response since then is due, plus one; 0 if this replica awaits none.
+    response_due_us: AtomicU64,
     /// The bits of an `f32`; 0 if the factor is unknown.
     slowdown_factor: AtomicU32,
+    extra_tpot_us: AtomicU64,
+    /// A probe is due while the endpoint's requests are one less than this.
+    probe_request: AtomicU64,
     /// The fields of a [`BatchSlots`]; 0 slots if it is unknown.
     batch_slots: AtomicU32,
-    batch_slot_wait_us: AtomicU64,
+    batch_slot_interval_us: AtomicU64,
     observations: AtomicObservations,
 }
 
@@ -89,6 +109,8 @@ pub struct LatencyReport {
     pub unobserved_us: u64,
     /// The decode times of all streamed responses.
     pub decode: DecodeTotals,
+    /// The sum of the samples of the decode speed.
+    pub sampled: DecodeSample,
     /// A gauge of the prompt tokens of running requests, cached or not.
     pub kv_tokens: u64,
 }
@@ -105,6 +127,10 @@ wire_row! {
         decode_us: decode.time_us,
         decode_tokens: decode.tokens,
         kv_tokens: kv_tokens,
+    } optional {
+        sampled_us: sampled.time_us,
+        sampled_stalled_us: sampled.stalled_us,
+        sampled_tokens: sampled.tokens,
     }
 }
 
@@ -118,23 +144,25 @@ counter_set! {
     }
 }
 
-/// The measured time of some work: the input of the fit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TimedWork {
-    pub time_us: u64,
-    pub prefill: PrefillWork,
-    /// The output tokens of non-streaming responses, whose decode time is included.
-    pub output_tokens: u64,
+/// The speed of an engine, compared with the others of its pool.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct RelativeSpeed {
+    /// How many times longer its prefill takes than that of the median engine.
+    pub slowdown_factor: f64,
+    /// How much longer it takes for an output token than the fastest engine.
+    pub extra_tpot_s: f64,
 }
 
-/// What was observed at an endpoint since the estimator last ran.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Observations {
-    pub requests: u64,
-    pub decode: DecodeTotals,
-    /// The TPOT of the fastest response that this replica saw.
-    pub best_tpot_us: Option<u64>,
-    pub timed: TimedWork,
+impl Default for RelativeSpeed {
+    fn default() -> Self {
+        Self { slowdown_factor: 1.0, extra_tpot_s: 0.0 }
+    }
+}
+
+impl RelativeSpeed {
+    fn fastest(pool: &PoolLatency) -> Self {
+        Self { slowdown_factor: pool.slowdown_factor_min, extra_tpot_s: 0.0 }
+    }
 }
 
 /// The delay of prompts that get their first tokens far later than prefill explains, typically
@@ -148,12 +176,12 @@ pub struct QueueingDelay {
 }
 
 /// The concurrency limit of an engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 struct BatchSlots {
     /// How many requests the engine runs at once.
     count: u32,
-    /// The mean wait when all slots are taken; zero until one exceeds what prefill explains.
-    wait: Duration,
+    /// The mean time until the next slot is free, when all are taken.
+    interval_s: f64,
 }
 
 /// The counters behind this replica's [`LatencyReport`].
@@ -163,6 +191,7 @@ struct LocalCounters {
     finished: AtomicPrefillWork,
     unobserved_us: AtomicU64,
     decode: AtomicDecodeTotals,
+    sampled: AtomicDecodeSample,
     kv_tokens: AtomicU64,
 }
 
@@ -176,6 +205,9 @@ struct BusyPeriod {
     /// The backlog of unobserved prefills at that time. Unless it is 0, the period's length is not
     /// a valid measurement.
     initial_backlog_us: AtomicU64,
+    /// When the current segment began, and the prefills that had finished by then.
+    segment_began_us: AtomicU64,
+    finished_before_segment: AtomicPrefillWork,
 }
 
 impl BusyPeriod {
@@ -183,17 +215,6 @@ impl BusyPeriod {
     fn invalidate(&self) {
         self.initial_backlog_us.fetch_max(1, Relaxed);
     }
-}
-
-#[derive(Debug, Default)]
-struct AtomicObservations {
-    requests: AtomicU64,
-    decode: AtomicDecodeTotals,
-    /// The complement of the best TPOT, so that the default of 0 means that there is none.
-    inverted_best_tpot_us: AtomicU64,
-    time_us: AtomicU64,
-    prefill: AtomicPrefillWork,
-    output_tokens: AtomicU64,
 }
 
 /// Predictions, which picks read.
@@ -246,8 +267,36 @@ impl LatencyModel {
     /// The seconds that one more request waits for a batch slot. Returns `None` unless `requests`
     /// are known to take all slots.
     pub fn batch_slot_wait_s(&self, requests: u32) -> Option<f64> {
-        let is_full = (1..=requests).contains(&self.batch_slots.load(Relaxed));
-        is_full.then(|| seconds(self.batch_slot_wait_us.load(Relaxed)))
+        let slots = Some(self.batch_slots.load(Relaxed)).filter(|&slots| slots > 0)?;
+        let ahead = requests.checked_sub(slots)?;
+        Some((f64::from(ahead) + 1.0) * seconds(self.batch_slot_interval_us.load(Relaxed)))
+    }
+
+    /// The speed by which to price the next request. While a probe is due, it is the pool's best.
+    pub fn priced_speed(&self, pool: &PoolLatency) -> RelativeSpeed {
+        let probe_request = self.probe_request.load(Relaxed);
+        if probe_request > 0 && probe_request > self.observations.traffic.load(Relaxed).requests {
+            return RelativeSpeed::fastest(pool);
+        }
+        let extra_tpot_s = seconds(self.extra_tpot_us.load(Relaxed));
+        RelativeSpeed { slowdown_factor: self.slowdown_factor(), extra_tpot_s }
+    }
+
+    /// For how long a response has been overdue while the engine has sent nothing at all. `None` if
+    /// it has shown no sign of life for a minute.
+    pub fn silence_s(&self, now: Instant) -> Option<f64> {
+        let now_us = self.since_epoch_us(now);
+        let responded_us = self.responded_us.load(Relaxed).checked_sub(1)?;
+        let due_us = self.response_due_us.load(Relaxed).checked_sub(1).unwrap_or(now_us);
+        let is_alive = now_us.saturating_sub(responded_us) <= SIGN_OF_LIFE_US;
+        is_alive.then(|| seconds(now_us.saturating_sub(due_us)))
+    }
+
+    /// The share of the KV cache that requests need: the larger of the scraped usage, which includes
+    /// their output, and their prompts, which include those that wait. So it can exceed 1.
+    pub fn kv_usage(&self, load: ProjectedLoad<'_>) -> Option<f64> {
+        let prompts = load.cache_tokens().map(|capacity| float(self.kv_tokens()) / capacity);
+        prompts.into_iter().chain(load.kv_used_ratio()).reduce(f64::max)
     }
 
     /// How many times longer this engine takes than the pool's median engine.
@@ -269,8 +318,17 @@ impl LatencyModel {
             started,
             unobserved_us: self.local.unobserved_us.load(Relaxed),
             decode: self.local.decode.load(Relaxed),
+            sampled: self.local.sampled.load(Relaxed),
             kv_tokens: self.local.kv_tokens.load(Relaxed),
         }
+    }
+
+    /// A clock that runs while the engine prefills. Only differences have a meaning.
+    fn prefill_clock_us(&self, now: Instant) -> u64 {
+        let began_us = self.period.began_us.load(Relaxed).checked_sub(1);
+        let current_us =
+            began_us.map_or(0, |began_us| self.since_epoch_us(now).saturating_sub(began_us));
+        (self.busy_us.load(Relaxed) + current_us).wrapping_add(self.unobserved_us.load(Relaxed))
     }
 
     fn started_in_period(&self) -> PrefillWork {
@@ -294,7 +352,7 @@ impl LatencyModel {
 impl LatencyModel {
     /// Counts a prefill whose first token will be observed.
     pub fn prefill_started(&self, work: PrefillWork, now: Instant) {
-        self.observations.requests.fetch_add(1, Relaxed);
+        self.observations.traffic.add(Traffic::of_requests(1));
         self.begin_period(now);
         self.local.started.add(work);
         self.started.add(work);
@@ -321,7 +379,7 @@ impl LatencyModel {
 
     /// Counts an unobserved prefill that should take `estimate_s`.
     pub fn unobserved_prefill_started(&self, estimate_s: f64, now: Instant) {
-        self.observations.requests.fetch_add(1, Relaxed);
+        self.observations.traffic.add(Traffic::of_requests(1));
         let added_us = signed_micros(estimate_s);
         self.local.unobserved_us.fetch_add(added_us.cast_unsigned(), Relaxed);
         self.add_unobserved(added_us, now);
@@ -345,18 +403,24 @@ impl LatencyModel {
 
     /// Records that `tokens` of a streamed response arrived within `time`.
     pub fn record_decode(&self, tokens: u64, time: Duration) {
-        let decode = DecodeTotals { time_us: micros(time), tokens };
-        self.local.decode.add(decode);
-        self.observations.decode.add(decode);
-        if tokens >= BEST_TPOT_TOKENS_MIN {
-            self.observations.inverted_best_tpot_us.fetch_max(!(decode.time_us / tokens), Relaxed);
-        }
+        self.local.decode.add(DecodeTotals { time_us: micros(time), tokens });
     }
 
-    fn record_timed(&self, timed: TimedWork) {
-        self.observations.time_us.fetch_add(timed.time_us, Relaxed);
-        self.observations.prefill.add(timed.prefill);
-        self.observations.output_tokens.fetch_add(timed.output_tokens, Relaxed);
+    /// Records a sample of the decode speed.
+    pub fn record_sample(&self, sample: DecodeSample) {
+        self.local.sampled.add(sample);
+        self.observations.decode.add(sample);
+    }
+
+    /// Records that a response is due `wait_s` after `now`.
+    fn expect_response(&self, wait_s: f64, now: Instant) {
+        let due_us = self.since_epoch_us(now) + signed_micros(wait_s).cast_unsigned();
+        let _unless_set = self.response_due_us.compare_exchange(0, due_us + 1, Relaxed, Relaxed);
+    }
+
+    fn record_sign_of_life(&self, now: Instant) {
+        self.responded_us.store(self.since_epoch_us(now) + 1, Relaxed);
+        self.response_due_us.store(0, Relaxed);
     }
 
     /// Adds the difference between two reports of a peer. The second was made at `sent_at`.
@@ -366,7 +430,7 @@ impl LatencyModel {
         let before = if has_restarted { PrefillWork::default() } else { previous.started };
         let started = report.started.wrapping_sub(before);
         if started.prompts > 0 {
-            self.observations.requests.fetch_add(started.prompts, Relaxed);
+            self.observations.traffic.add(Traffic::of_requests(started.prompts));
             self.begin_period(sent_at);
             self.started.add(started);
             if report.pending.prompts == 0 {
@@ -378,8 +442,12 @@ impl LatencyModel {
         if unobserved_us != 0 {
             self.add_unobserved(unobserved_us, sent_at);
         }
-        let increase = |current: u64, previous| current.checked_sub(previous).unwrap_or(current);
-        self.observations.decode.add(report.decode.zip_with(previous.decode, increase));
+        self.observations.decode.add(report.sampled.since(previous.sampled));
+        if report.decode.tokens > previous.decode.tokens
+            || report.sampled.tokens > previous.sampled.tokens
+        {
+            self.record_sign_of_life(sent_at);
+        }
     }
 
     fn add_unobserved(&self, time_us: i64, now: Instant) {
@@ -399,7 +467,10 @@ impl LatencyModel {
         let now_us = self.since_epoch_us(now);
         // If two threads race here, the loser's prompt may be left out of this one period.
         if period.began_us.compare_exchange(began_us, now_us + 1, Relaxed, Relaxed).is_ok() {
-            period.started_before.store(self.started.load(Relaxed));
+            let started = self.started.load(Relaxed);
+            period.started_before.store(started);
+            period.finished_before_segment.store(started);
+            period.segment_began_us.store(now_us, Relaxed);
             period.unobserved_before_us.store(self.unobserved_us.load(Relaxed), Relaxed);
             let backlog_us = self.unobserved_until_us.load(Relaxed).saturating_sub(now_us);
             period.initial_backlog_us.store(backlog_us, Relaxed);
@@ -412,42 +483,75 @@ impl LatencyModel {
             return;
         }
         let Some(began_us) = self.period.began_us.swap(0, Relaxed).checked_sub(1) else { return };
+        let now_us = self.since_epoch_us(now);
+        self.busy_us.fetch_add(now_us.saturating_sub(began_us), Relaxed);
+        let time_us = now_us.saturating_sub(self.period.segment_began_us.load(Relaxed));
+        self.record_segment(time_us, self.finished_in_segment());
+    }
+
+    /// Ends the segment of a busy period, if it is long enough, at the first token of a request that
+    /// was sent at `sent_at`.
+    fn end_segment(&self, sent_at: Instant, now: Instant) {
+        let (period, now_us) = (&self.period, self.since_epoch_us(now));
+        let began_us = period.segment_began_us.load(Relaxed);
+        let time_us = now_us.saturating_sub(began_us);
+        if time_us < SEGMENT_MIN_US || period.began_us.load(Relaxed) == 0 {
+            return;
+        }
+        // Short prompts may overtake a long one, whose prefill then took most of the time.
+        let (finished, pending) = (self.finished_in_segment(), self.pending());
+        if finished.tokens < pending.tokens / pending.prompts.max(1) / 2
+            || period.segment_began_us.compare_exchange(began_us, now_us, Relaxed, Relaxed).is_err()
+        {
+            return;
+        }
+        period.finished_before_segment.add(finished);
+        // A request that hangs keeps the period open. Only one that has waited all the time and then
+        // got a token shows that the engine was busy.
+        if self.since_epoch_us(sent_at) <= began_us {
+            self.record_segment(time_us, finished);
+        }
+    }
+
+    fn finished_in_segment(&self) -> PrefillWork {
+        let finished = self.started.load(Relaxed).wrapping_sub(self.pending());
+        finished.wrapping_sub(self.period.finished_before_segment.load(Relaxed)).non_negative()
+    }
+
+    fn record_segment(&self, time_us: u64, prefill: PrefillWork) {
         let is_fully_observed = self.period.initial_backlog_us.load(Relaxed) == 0
             && self.period.unobserved_before_us.load(Relaxed) == self.unobserved_us.load(Relaxed);
-        let prefill = self.started_in_period();
         if is_fully_observed && prefill.prompts > 0 {
-            let time_us = self.since_epoch_us(now).saturating_sub(began_us);
-            self.record_timed(TimedWork { time_us, prefill, output_tokens: 0 });
+            self.observations.streamed.add(TimedWork::new(time_us, prefill, 0));
         }
     }
 }
 
 /// The interface to the [`LatencyEstimator`].
 impl LatencyModel {
-    /// Returns what was observed since the last call.
-    pub fn take_observations(&self) -> Observations {
-        let observed = &self.observations;
-        let inverted_best_tpot_us = observed.inverted_best_tpot_us.swap(0, Relaxed);
-        Observations {
-            requests: observed.requests.swap(0, Relaxed),
-            decode: observed.decode.take(),
-            best_tpot_us: (inverted_best_tpot_us != 0).then_some(!inverted_best_tpot_us),
-            timed: TimedWork {
-                time_us: observed.time_us.swap(0, Relaxed),
-                output_tokens: observed.output_tokens.swap(0, Relaxed),
-                prefill: observed.prefill.take(),
-            },
-        }
+    pub fn observations(&self) -> Observations {
+        self.observations.load()
     }
 
     pub fn set_slowdown_factor(&self, factor: f32) {
         self.slowdown_factor.store(factor.to_bits(), Relaxed);
     }
 
+    fn set_speed(&self, speed: RelativeSpeed) {
+        #[expect(clippy::cast_possible_truncation, reason = "24 bits are enough")]
+        self.set_slowdown_factor(speed.slowdown_factor as f32);
+        self.extra_tpot_us.store(signed_micros(speed.extra_tpot_s).cast_unsigned(), Relaxed);
+    }
+
+    /// Prices the engine like the fastest one until it has had more than `requests`.
+    fn allow_probe(&self, requests: u64) {
+        self.probe_request.store(requests.saturating_add(1), Relaxed);
+    }
+
     fn set_batch_slots(&self, slots: Option<BatchSlots>) {
-        let (count, wait_us) = slots.map_or((0, 0), |slots| (slots.count, micros(slots.wait)));
+        let (count, interval_s) = slots.map_or((0, 0.0), |slots| (slots.count, slots.interval_s));
         self.batch_slots.store(count, Relaxed);
-        self.batch_slot_wait_us.store(wait_us, Relaxed);
+        self.batch_slot_interval_us.store(signed_micros(interval_s).cast_unsigned(), Relaxed);
     }
 }
 

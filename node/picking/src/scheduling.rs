@@ -14,7 +14,7 @@ mod stages;
 
 pub use adapter::record_adapter_use;
 pub use candidates::{Candidates, Subset, candidates};
-pub use cost::{CandidateRequests, RequestCost};
+pub use cost::{CandidateLoads, RequestCost};
 pub use plugin::{
     Candidate, Decider, Filter, NOISE, PickContext, Picker, PromptMatch, Scored, Scorer,
     SessionMatches, score_min,

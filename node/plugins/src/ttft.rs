@@ -11,7 +11,7 @@
 //! The last term is one decode step (TPOT): the step that produces the first token also produces a
 //! token for every running request.
 
-use convoy_picking::scheduling::CandidateRequests;
+use convoy_picking::scheduling::CandidateLoads;
 
 use crate::prelude::*;
 
@@ -44,7 +44,7 @@ pub(crate) fn pending_prefill_tokens(context: &PickContext<'_>, candidate: Candi
 /// The estimated TTFT in seconds.
 pub(crate) fn estimate_s(context: &PickContext<'_>, candidate: Candidate) -> f64 {
     // The oversized-batch term of the cost is about other requests' TPOT, so it is left out.
-    let Some(cost) = context.cost(candidate, CandidateRequests::default()) else {
+    let Some(cost) = context.cost(candidate, CandidateLoads::default()) else {
         return f64::INFINITY;
     };
     let prefill_s = cost.wait_s + cost.prefill_s;

@@ -162,4 +162,8 @@ pub struct RequestCostReport {
     pub kv_pressure_s: f32,
     /// The prefill that other conversations must repeat, because the request evicts their context.
     pub eviction_s: f32,
+    /// How much longer a typical response takes to decode there than on the fastest engine.
+    pub decode_s: f32,
+    /// The surcharge for an endpoint whose load is not known.
+    pub unknown_load_s: f32,
 }

@@ -193,10 +193,7 @@ fn why(candidates: &[CandidateReport], scorers: &[ScorerReport], noise: f64) -> 
 /// Names the cost term that saves most, or returns `None` if `picked` is not known to cost less.
 fn why_cheaper(picked: &CandidateReport, next: &CandidateReport) -> Option<String> {
     let (own, other) = picked.cost.zip(next.cost)?;
-    let has_load = |candidate: &CandidateReport| {
-        candidate.running.or(candidate.waiting).is_some() || candidate.kv_used.is_some()
-    };
-    if has_load(picked) && !has_load(next) {
+    if other.unknown_load_s > own.unknown_load_s && own.unknown_load_s <= 0.0 {
         return Some(format!("ahead of {}, whose load is not known", next.endpoint));
     }
     let savings = [
@@ -210,7 +207,9 @@ fn why_cheaper(picked: &CandidateReport, next: &CandidateReport) -> Option<Strin
             },
         ),
         (other.delay_s - own.delay_s, "fewer requests are delayed there"),
-        (other.kv_pressure_s - own.kv_pressure_s, "fewer prompt tokens are in flight there"),
+        (other.kv_pressure_s - own.kv_pressure_s, "less of its KV cache is in use"),
+        (other.decode_s - own.decode_s, "it decodes faster"),
+        (other.unknown_load_s - own.unknown_load_s, "it has responded more recently"),
         (other.eviction_s - own.eviction_s, "it evicts less of other conversations"),
     ];
     let saved_s: f32 = savings.iter().map(|(saved_s, _)| saved_s).sum();
@@ -283,7 +282,7 @@ mod tests {
                     decode_slowdown_s,
                     delay_s,
                     kv_pressure_s,
-                    eviction_s: 0.0,
+                    ..RequestCostReport::default()
                 }),
             }
         };
@@ -295,14 +294,15 @@ mod tests {
             (0, [0.75, 0.75, 0.5, 0.0, 0.25], "it has more of the prompt cached"),
             (1, [0.25, 1.25, 0.25, 0.25, 0.25], "its prefill is faster"),
             (1, [0.25, 0.25, 0.25, 1.25, 0.25], "fewer requests are delayed there"),
-            (1, [0.25, 0.25, 0.25, 0.25, 1.25], "fewer prompt tokens are in flight there"),
+            (1, [0.25, 0.25, 0.25, 0.25, 1.25], "less of its KV cache is in use"),
         ];
         for (matched, terms, reason) in rows {
             let both = [candidate(1, 1.0, 1, [0.25; 5]), candidate(2, 0.5, matched, terms)];
             let expected = format!("costs 1.000 s less than 10.0.0.2:80: {reason}");
             assert_eq!(why(&both, &scorers, NOISE), expected);
         }
-        let unscraped = CandidateReport { running: None, ..candidate(2, 0.0, 1, [0.5; 5]) };
+        let cost = Some(RequestCostReport { unknown_load_s: 2.0, ..RequestCostReport::default() });
+        let unscraped = CandidateReport { running: None, cost, ..candidate(2, 0.0, 1, [0.5; 5]) };
         let why = why(&[candidate(1, 1.0, 1, [0.25; 5]), unscraped], &scorers, NOISE);
         assert_eq!(why, "ahead of 10.0.0.2:80, whose load is not known");
     }

@@ -4,21 +4,28 @@
 //!
 //! | estimate | type | method |
 //! |---|---|---|
-//! | prefill coefficients | `LeastSquares` | weighted least squares with exponential forgetting |
-//! | slowdown factor | `EngineHistory` | measured / predicted time, over the median engine's |
-//! | batch slots | `BatchSlotEstimator` | most requests running while others wait; EWMA of waits |
-//! | decode slowdown | `DecodeSlowdown` | EWMA of the TPOT, over the best TPOT seen |
-//! | arrival rate | `ArrivalRate` | sliding window |
+//! | prefill coefficients | `TtftFit` | Kalman filter with clipped errors and limited steps |
+//! | slowdown factor, TPOT | `SpeedSamples` | quantiles of a sliding window, against the median engine's |
+//! | output length | `SlidingWindow` | median |
+//! | batch slots | `BatchSlotEstimator` | median of the requests that run while others wait |
+//! | decode slowdown | `DecodeSlowdown` | EWMA of the prefill utilization |
+//! | arrival rate | `ArrivalRate` | winsorized mean over a sliding window |
 //!
-//! The slowdown factor compares one engine with the others; the decode slowdown is pool-wide.
+//! A *sample* is all that an endpoint has recorded between two updates, so whatever arrives
+//! together, as after a pause of the picker, counts once. No sample moves a settled estimate by more
+//! than a tenth, and a minute of traffic corrects any estimate.
+//!
+//! An engine that seems slow gets few requests, and could not show that it has recovered. So it is
+//! *probed*: now and then it is priced like the fastest engine, until it gets one request.
 
 mod batch_slots;
 mod rates;
+mod speed;
 mod ttft_fit;
+mod window;
 
 use std::{
     collections::BTreeMap,
-    ops::RangeInclusive,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -26,36 +33,31 @@ use std::{
 use self::{
     batch_slots::BatchSlotEstimator,
     rates::{ArrivalRate, DecodeSlowdown},
-    ttft_fit::{Features, LeastSquares, Prior, dot},
+    speed::SpeedSamples,
+    ttft_fit::{PRIOR_TPOT_S, Timing, TtftFit},
+    window::SlidingWindow,
 };
-use super::{Observations, PoolLatency, TimedWork};
-use crate::{
-    EndpointState,
-    counters::{float, seconds},
-    load::Sample,
-};
+use super::{BatchSlots, Observations, PoolLatency, QUEUEING_FACTOR, RelativeSpeed};
+use crate::{EndpointState, counters::float, load::Sample};
 
-/// The prior for the TPOT of non-streaming responses.
-const PRIOR_TPOT_S: f64 = 0.02;
+/// Non-streaming responses teach the fit only after this long without a streamed one, because
+/// their decode time hides their prefill time.
+const STREAMED_PRECEDENCE: Duration = Duration::from_mins(1);
 
-/// A floor for times that are used as divisors. No engine produces a token faster.
-const TIME_MIN_S: f64 = 0.000_1;
+/// A time with more decode than this says nothing about an engine's prefill speed.
+const DECODE_SHARE_MAX: f64 = 0.25;
 
-/// An engine gets a slowdown factor once this many seconds of its work were measured.
-const HISTORY_MIN_S: f64 = 2.0;
+/// An engine starts all waiting prompts in one step, unless they take about this long.
+const QUEUEING_BACKLOG_MIN_S: f64 = 0.1;
 
-/// Beyond this many measured seconds, an engine's older measurements are scaled down.
-const HISTORY_MAX_S: f64 = 30.0;
+/// A queue that a scrape shows may last this much longer.
+const SCRAPE_LAG_S: f64 = 1.0;
 
-/// The time constant with which a slow engine's history decays. An engine that gets no requests
-/// could not otherwise show that it has recovered.
-const SLOW_HISTORY_DECAY: Duration = Duration::from_mins(1);
+/// An engine is probed after this long without a request, at the earliest.
+const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Slowdown factors in this range count as 1, so that noise does not draw requests to one engine.
-const DEAD_BAND: RangeInclusive<f64> = 0.75..=1.33;
-
-/// The limit of a slowdown factor and of its inverse.
-const SLOWDOWN_FACTOR_MAX: f64 = 20.0;
+/// At most about one of this many requests of a pool is a probe.
+const REQUESTS_PER_PROBE: u64 = 16;
 
 /// One endpoint of the pool, as the estimator needs it.
 #[derive(Clone, Copy, Debug)]
@@ -69,164 +71,186 @@ pub struct ObservedEndpoint<'a> {
 }
 
 /// The estimators of one pool. Their owner [updates](Self::update) them several times a second.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct LatencyEstimator {
-    fit: LeastSquares,
     pool: PoolLatency,
-    /// The fitted TPOT of non-streaming responses.
-    tpot_s: f64,
+    fit: TtftFit,
+    streamed_at: Option<Instant>,
+    /// Lengths vary far more than speeds, so their median needs more samples.
+    output_tokens: SlidingWindow<f64, 32>,
     /// The histories by slot.
     engines: BTreeMap<u32, EngineHistory>,
+    /// All requests so far.
+    requests: u64,
     arrivals: ArrivalRate,
     decode: DecodeSlowdown,
     updated_at: Option<Instant>,
 }
 
-/// The work that one engine did, and the time that it took. The predicted time is not stored,
-/// because it changes with the fit.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct EngineHistory {
     state: Arc<EndpointState>,
-    time_s: f64,
-    work: Features,
+    /// The endpoint's counters at the last update. Other pools may read them, too.
+    counted: Observations,
+    samples: SpeedSamples,
+    /// The speed that this estimator has last set.
+    speed: Option<RelativeSpeed>,
     batch_slots: BatchSlotEstimator,
-}
-
-impl Default for LatencyEstimator {
-    fn default() -> Self {
-        let pool = PoolLatency::PRIOR;
-        Self {
-            fit: LeastSquares::new([
-                Prior { seconds: pool.per_prompt_s, scale: 1.0 },
-                Prior { seconds: pool.per_token_s, scale: 1000.0 },
-                Prior { seconds: pool.per_attention_s, scale: 1000.0 },
-                Prior { seconds: PRIOR_TPOT_S, scale: 100.0 },
-            ]),
-            pool,
-            tpot_s: PRIOR_TPOT_S,
-            engines: BTreeMap::new(),
-            arrivals: ArrivalRate::default(),
-            decode: DecodeSlowdown::default(),
-            updated_at: None,
-        }
-    }
+    /// The time of the engine's last request, and the pool's requests until then.
+    picked: (Instant, u64),
 }
 
 impl LatencyEstimator {
-    /// Takes the new observations of `endpoints`, sets their slowdown factors and batch slots, and
-    /// returns the pool's model.
+    /// Reads the new observations of `endpoints`, sets their speeds and batch slots, and returns
+    /// the pool's model.
     pub fn update<'a>(
         &mut self,
         endpoints: impl IntoIterator<Item = ObservedEndpoint<'a>>,
         now: Instant,
     ) -> PoolLatency {
-        let endpoints: Vec<_> = endpoints.into_iter().collect();
         let elapsed = now.saturating_duration_since(self.updated_at.replace(now).unwrap_or(now));
-        self.engines.retain(|slot, engine| {
-            endpoints.iter().any(|it| it.slot == *slot && it.state.is_same(&engine.state))
-        });
-
-        let (mut total, mut has_timings) = (Observations::default(), false);
-        for endpoint in &endpoints {
-            let observed = endpoint.state.latency.take_observations();
-            total.requests += observed.requests;
-            total.decode = total.decode.plus(observed.decode);
-            total.best_tpot_us = total.best_tpot_us.into_iter().chain(observed.best_tpot_us).min();
-            if observed.timed.prefill.prompts > 0 {
-                has_timings = true;
-                self.observe(endpoint, observed.timed);
-            }
-            let engine = self.engines.get_mut(&endpoint.slot);
-            if let Some((engine, sample)) = engine.zip(endpoint.sample) {
-                engine.batch_slots.observe_scrape(sample, now);
-                endpoint.state.latency.set_batch_slots(engine.batch_slots.estimate());
-            }
+        let mut previous = std::mem::take(&mut self.engines);
+        let (requests_before, mut has_samples) = (self.requests, false);
+        let (mut ready, mut prefilling) = (0.0_f64, 0.0);
+        for endpoint in endpoints {
+            let known =
+                previous.remove(&endpoint.slot).filter(|it| it.state.is_same(endpoint.state));
+            let mut engine =
+                known.unwrap_or_else(|| EngineHistory::new(endpoint.state, self.requests, now));
+            let backlog_s = endpoint.state.latency.backlog_s(&self.pool, now);
+            engine.update_batch_slots(endpoint.sample, backlog_s, &self.pool, now);
+            has_samples |= self.observe(&mut engine, endpoint.sample, now);
+            self.engines.insert(endpoint.slot, engine);
+            ready += f64::from(endpoint.ready);
+            prefilling += f64::from(endpoint.ready && backlog_s > 0.0);
         }
-        for engine in self.engines.values_mut() {
-            engine.decay_if_slow(elapsed);
+        if has_samples || !previous.is_empty() {
+            self.set_speeds();
         }
-        if has_timings {
-            let coefficients = self.fit.solve();
-            let pool = &mut self.pool;
-            [pool.per_prompt_s, pool.per_token_s, pool.per_attention_s, self.tpot_s] = coefficients;
-            self.set_slowdown_factors(coefficients);
-        }
-
-        let ready = float(endpoints.iter().filter(|it| it.ready).count().max(1) as u64);
-        let prefilling =
-            endpoints.iter().filter(|it| it.state.latency.backlog_s(&self.pool, now) > 0.0);
-        let prefilling_share = float(prefilling.count() as u64) / ready;
-        self.pool.decode_slowdown = self.decode.update(&total, prefilling_share, elapsed);
-        self.pool.arrival_rate = self.arrivals.update(total.requests, now) / ready;
+        self.allow_probes(now);
+        let (ready, new_requests) = (ready.max(1.0), self.requests.wrapping_sub(requests_before));
+        self.pool.decode_slowdown = self.decode.update(prefilling / ready, elapsed);
+        self.pool.arrival_rate = self.arrivals.update(new_requests, now) / ready;
         self.pool
     }
 
-    /// Adds a measurement to the fit and to its engine's history.
-    fn observe(&mut self, endpoint: &ObservedEndpoint<'_>, timed: TimedWork) {
-        let TimedWork { time_us, prefill, output_tokens } = timed;
-        let (time_s, factor) = (seconds(time_us), endpoint.state.latency.slowdown_factor());
-        let work = [prefill.prompts, prefill.tokens, prefill.attention, output_tokens].map(float);
-        let prefill_s = self.pool.prefill_s(prefill);
-        let predicted_s = prefill_s + self.tpot_s * float(output_tokens);
-        // A time that is mostly decode says little about prefill.
-        let confidence = (prefill_s / predicted_s).powi(2);
-        self.fit.observe(work, time_s / factor, confidence);
-
-        let engine = self.engines.entry(endpoint.slot).or_insert_with(|| EngineHistory {
-            state: Arc::clone(endpoint.state),
-            ..EngineHistory::default()
-        });
-        engine.batch_slots.observe_time(float(prefill.prompts), time_s, factor * predicted_s);
-        engine.time_s += time_s;
-        for (sum, amount) in engine.work.iter_mut().zip(work) {
-            *sum += amount;
+    /// Adds what an engine has recorded since the last update. Returns whether that has a timing.
+    fn observe(
+        &mut self,
+        engine: &mut EngineHistory,
+        scrape: Option<&Sample>,
+        now: Instant,
+    ) -> bool {
+        let counted = engine.state.latency.observations();
+        let Observations { traffic, streamed, unstreamed, decode } =
+            counted.since(std::mem::replace(&mut engine.counted, counted));
+        if traffic.requests > 0 {
+            self.requests = self.requests.wrapping_add(traffic.requests);
+            engine.picked = (now, self.requests);
         }
-        if engine.time_s > HISTORY_MAX_S {
-            engine.scale(HISTORY_MAX_S / engine.time_s);
+        if traffic.responses > 0 {
+            self.output_tokens.push(float(traffic.output_tokens) / float(traffic.responses), now);
+            self.pool.output_tokens =
+                self.output_tokens.median().unwrap_or(self.pool.output_tokens);
+        }
+        let is_recent = |at| now.saturating_duration_since(at) < STREAMED_PRECEDENCE;
+        if streamed.prompts > 0 {
+            self.streamed_at = Some(now);
+            self.observe_timing(engine, streamed.into(), now);
+        } else if unstreamed.prompts > 0 && !self.streamed_at.is_some_and(is_recent) {
+            self.observe_timing(engine, unstreamed.into(), now);
+        }
+        if decode.tokens > 0 && decode.time_us > 0 {
+            let state = &engine.state;
+            let load = scrape.map(|scrape| state.load.project(scrape));
+            let requests = load.and_then(|load| load.running_requests());
+            let requests = requests.unwrap_or_else(|| state.load.in_flight().requests);
+            let kv_usage = load.and_then(|load| state.latency.kv_usage(load)).unwrap_or(0.0);
+            engine.samples.observe_decode(decode, requests, kv_usage, now);
+        }
+        streamed.prompts > 0 || unstreamed.prompts > 0 || decode.tokens > 0
+    }
+
+    /// Adds a timing to the fit and to its engine's samples, unless it measures a queue.
+    fn observe_timing(&mut self, engine: &mut EngineHistory, mut timing: Timing, now: Instant) {
+        let factor = engine.speed.unwrap_or_default().slowdown_factor;
+        let covered = Duration::try_from_secs_f64(timing.time_s + SCRAPE_LAG_S).unwrap_or_default();
+        if engine.batch_slots.has_queued_within(covered, now)
+            && timing.time_s > QUEUEING_FACTOR * factor * self.fit.predicted_s(&timing)
+            && self.fit.is_settled_for(&timing)
+        {
+            return;
+        }
+        if self.fit.decode_share(&timing) <= DECODE_SHARE_MAX {
+            engine.samples.observe_prefill(timing, now);
+        }
+        timing.time_s /= factor;
+        self.fit.observe(timing);
+        let pool = &mut self.pool;
+        [pool.per_prompt_s, pool.per_token_s, pool.per_attention_s, _] = self.fit.coefficients();
+    }
+
+    fn set_speeds(&mut self) {
+        let samples: Vec<_> = self.engines.values().map(|engine| &engine.samples).collect();
+        let speeds = speed::compare(&samples, &self.fit);
+        self.pool.slowdown_factor_min =
+            speeds.iter().map(|it| it.slowdown_factor).fold(1.0, f64::min);
+        for (engine, speed) in self.engines.values_mut().zip(speeds) {
+            // Only changes are stored. Another pool may have the same endpoint, but no faster engine
+            // to compare it with.
+            if engine.speed.replace(speed) != Some(speed) {
+                engine.state.latency.set_speed(speed);
+            }
         }
     }
 
-    /// Compares each engine that has enough history with the median of those engines.
-    fn set_slowdown_factors(&self, coefficients: Features) {
-        let measured = self.engines.values().filter(|engine| engine.time_s >= HISTORY_MIN_S);
-        let mut ratios: Vec<f64> = measured.clone().map(|it| it.time_ratio(coefficients)).collect();
-        ratios.sort_unstable_by(f64::total_cmp);
-        let Some(&median) = ratios.get(ratios.len().saturating_sub(1) / 2) else { return };
-        for engine in measured {
-            let factor = engine.time_ratio(coefficients) / median;
-            let factor = if DEAD_BAND.contains(&factor) { 1.0 } else { factor };
-            #[expect(clippy::cast_possible_truncation, reason = "24 bits are enough")]
-            let factor = factor.clamp(1.0 / SLOWDOWN_FACTOR_MAX, SLOWDOWN_FACTOR_MAX) as f32;
-            engine.state.latency.set_slowdown_factor(factor);
+    fn allow_probes(&self, now: Instant) {
+        let fastest = Some(RelativeSpeed::fastest(&self.pool));
+        let slower = self.engines.values().filter(|it| it.speed.is_some() && it.speed != fastest);
+        let requests_min = REQUESTS_PER_PROBE * slower.clone().count() as u64;
+        for engine in slower {
+            let (picked_at, requests_then) = engine.picked;
+            if now.saturating_duration_since(picked_at) >= PROBE_INTERVAL_MIN
+                && self.requests.wrapping_sub(requests_then) >= requests_min
+                && engine.state.latency.backlog_s(&self.pool, now) <= 0.0
+            {
+                engine.state.latency.allow_probe(engine.counted.traffic.requests);
+            }
         }
     }
 }
 
 impl EngineHistory {
-    /// The measured time over the time that `coefficients` predict.
-    fn time_ratio(&self, coefficients: Features) -> f64 {
-        self.time_s / dot(coefficients, self.work).max(TIME_MIN_S)
-    }
-
-    fn decay_if_slow(&mut self, elapsed: Duration) {
-        if self.state.latency.slowdown_factor() <= 1.0 {
-            return;
-        }
-        self.scale(decay(elapsed, SLOW_HISTORY_DECAY));
-        if self.time_s < HISTORY_MIN_S / 2.0 {
-            self.state.latency.set_slowdown_factor(1.0);
+    fn new(state: &Arc<EndpointState>, pool_requests: u64, now: Instant) -> Self {
+        Self {
+            state: Arc::clone(state),
+            counted: state.latency.observations(),
+            samples: SpeedSamples::default(),
+            speed: None,
+            batch_slots: BatchSlotEstimator::default(),
+            picked: (now, pool_requests),
         }
     }
 
-    fn scale(&mut self, factor: f64) {
-        self.time_s *= factor;
-        self.work = self.work.map(|amount| amount * factor);
+    fn update_batch_slots(
+        &mut self,
+        scrape: Option<&Sample>,
+        backlog_s: f64,
+        pool: &PoolLatency,
+        now: Instant,
+    ) {
+        let latency = &self.state.latency;
+        if backlog_s >= QUEUEING_BACKLOG_MIN_S && latency.queueing_delay(pool, now).is_none() {
+            self.batch_slots.observe_backlog(now);
+        }
+        if let Some(scrape) = scrape {
+            self.batch_slots.observe_scrape(scrape);
+        }
+        latency.set_batch_slots(self.batch_slots.estimate(now).map(|count| {
+            let response_s = pool.output_tokens * self.samples.tpot_s().unwrap_or(PRIOR_TPOT_S);
+            BatchSlots { count, interval_s: response_s / f64::from(count) }
+        }));
     }
-}
-
-/// The weight that an observation has left after `elapsed`, under exponential decay.
-fn decay(elapsed: Duration, time_constant: Duration) -> f64 {
-    (-elapsed.as_secs_f64() / time_constant.as_secs_f64()).exp()
 }
 
 #[cfg(test)]

@@ -11,7 +11,11 @@ pub struct PoolLatency {
     pub per_token_s: f64,
     /// The prefill time of one unit of [attention cost](PrefillWork::attention).
     pub per_attention_s: f64,
-    /// The current TPOT over the best TPOT seen.
+    /// The lowest slowdown factor of any engine.
+    pub slowdown_factor_min: f64,
+    /// The median length of a response.
+    pub output_tokens: f64,
+    /// The factor by which prefill stretches decode: 1 / (1 − prefill utilization).
     pub decode_slowdown: f64,
     /// The mean number of requests per second and endpoint.
     pub arrival_rate: f64,
@@ -23,6 +27,8 @@ impl PoolLatency {
         per_prompt_s: 0.010,
         per_token_s: 0.000_040,
         per_attention_s: 0.0,
+        slowdown_factor_min: 1.0,
+        output_tokens: 250.0,
         decode_slowdown: 1.0,
         arrival_rate: 0.0,
     };

@@ -35,9 +35,9 @@ fn the_backlog_shrinks_with_time_but_not_to_zero() {
     check(&engine, 9.0, 0.3);
     engine.prefill_finished(prompt(3000), after(9.5));
     check(&engine, 9.5, 0.0);
-    let timed = engine.take_observations().timed;
+    let timed = engine.observations().streamed;
     let work = prompt(1000).plus(prompt(3000));
-    assert_eq!(timed, TimedWork { time_us: 8_500_000, prefill: work, output_tokens: 0 });
+    assert_eq!(timed, TimedWork::new(8_500_000, work, 0));
 }
 
 #[test]
@@ -68,6 +68,8 @@ fn the_prefills_of_all_replicas_add_up() {
     };
     peer.prefill_started(prompt(2000), after(0.0));
     peer.add_kv_tokens(2000);
+    let sample = DecodeSample { time_us: 900, stalled_us: 100, tokens: 9 };
+    peer.record_sample(sample);
     receive(0.0);
     local.prefill_started(prompt(1000), after(1.0));
     check(local, 1.0, 2.0);
@@ -78,8 +80,9 @@ fn the_prefills_of_all_replicas_add_up() {
     receive(2.5);
     check(local, 2.5, 0.0);
     assert_eq!(local.kv_tokens(), 0);
-    let observed = local.take_observations();
-    assert_eq!((observed.requests, observed.timed.time_us), (2, 2_500_000));
+    let observed = local.observations();
+    assert_eq!((observed.decode, local.silence_s(after(2.5))), (sample, Some(0.0)));
+    assert_eq!((observed.traffic.requests, observed.streamed.time_us), (2, 2_500_000));
 }
 
 #[test]
@@ -92,7 +95,7 @@ fn an_unobserved_prefill_ends_after_its_estimate() {
     check(&engine, 1.0, 2.0);
     engine.prefill_finished(prompt(1000), after(2.0));
     check(&engine, 2.0, 0.0);
-    let timed = engine.take_observations().timed;
+    let timed = engine.observations().streamed;
     assert_eq!(timed, TimedWork::default(), "the time of neither prefill is known");
 }
 
@@ -102,10 +105,10 @@ fn failed_requests_stay_out_of_the_fit() {
     engine.prefill_started(prompt(1000), after(0.0));
     engine.prefill_abandoned(prompt(1000), after(0.001));
     check(&engine, 0.001, 0.0);
-    assert_eq!(engine.take_observations().timed, TimedWork::default());
+    assert_eq!(engine.observations().streamed, TimedWork::default());
     engine.prefill_started(prompt(1000), after(1.0));
     engine.prefill_finished(prompt(1000), after(2.0));
-    assert_eq!(engine.take_observations().timed.time_us, 1_000_000);
+    assert_eq!(engine.observations().streamed.time_us, 1_000_000);
 }
 
 #[test]
@@ -136,7 +139,9 @@ fn a_prefill_of_unknown_size_is_timed_by_no_replica() {
         tracker.on_tokens(1, after(8.0));
         tracker.on_end(Some(1), after(8.0));
         peer.end_period_if_idle(after(8.0));
-        let is_timed = |model: &LatencyModel| model.take_observations().timed.time_us > 0;
+        let is_timed = |model: &LatencyModel| {
+            model.observations().streamed.plus(model.observations().unstreamed).time_us > 0
+        };
         assert_eq!(is_timed(&state.latency), !is_lower_bound, "streamed: {is_streamed}");
         assert_eq!(is_timed(&peer), is_streamed && !is_lower_bound, "streamed: {is_streamed}");
     }

@@ -178,6 +178,8 @@ fn costs(all: &[CandidateReport]) -> TextTable {
         "LATER ARRIVALS",
         "KV PRESSURE",
         "EVICTION",
+        "DECODE",
+        "UNKNOWN LOAD",
     ]);
     for candidate in all {
         let cost = candidate.cost.unwrap_or_default();
@@ -188,6 +190,8 @@ fn costs(all: &[CandidateReport]) -> TextTable {
             cost.delay_s,
             cost.kv_pressure_s,
             cost.eviction_s,
+            cost.decode_s,
+            cost.unknown_load_s,
         ];
         let seconds = [terms.iter().sum()]
             .into_iter()
@@ -243,12 +247,14 @@ mod tests {
             delay_s: 1.0,
             kv_pressure_s: 2.0,
             eviction_s: 4.0,
+            decode_s: 0.75,
+            unknown_load_s: 1.25,
         };
         let text = text_of(&[candidate("10.0.0.1:8000", Some(cost))]);
         let (_, table) = text.split_once("routing cost in seconds:\n").unwrap();
         let expected = [
-            "CANDIDATE       COST  BACKLOG  PREFILL  DECODE SLOWDOWN  LATER ARRIVALS  KV PRESSURE  EVICTION",
-            "10.0.0.1:8000  7.875    0.500    0.250            0.125           1.000        2.000     4.000",
+            "CANDIDATE       COST  BACKLOG  PREFILL  DECODE SLOWDOWN  LATER ARRIVALS  KV PRESSURE  EVICTION  DECODE  UNKNOWN LOAD",
+            "10.0.0.1:8000  9.875    0.500    0.250            0.125           1.000        2.000     4.000   0.750         1.250",
         ];
         assert_eq!(table.lines().collect::<Vec<_>>(), expected);
     }

@@ -7,7 +7,7 @@
 //!
 //! X  the request's prefill time               X₀  the same with nothing cached
 //! f  the endpoint's working set with the request, over its capacity, at most 1
-//! F  the same for the whole pool              B   current TPOT over the best TPOT seen
+//! F  the same for the whole pool              B   the pool's decode slowdown
 //! r  the share of prompt tokens that is requested again soon; 0 for traffic such as chats
 //! r' the same, but up to 1 while the pool has room elsewhere
 //! N  the requests of the average candidate

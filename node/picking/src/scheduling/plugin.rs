@@ -10,7 +10,7 @@ use convoy_proto::hot::HeaderList;
 
 use super::{
     adapter::AdapterCost,
-    cost::{CandidateRequests, RequestCost},
+    cost::{CandidateLoads, RequestCost},
     eviction::Eviction,
 };
 use crate::{
@@ -204,9 +204,9 @@ impl<'a> PickContext<'a> {
     }
 
     /// What the request would cost at the candidate; `None` for a candidate of another view.
-    pub fn cost(&self, candidate: Candidate, among: CandidateRequests) -> Option<RequestCost> {
+    pub fn cost(&self, candidate: Candidate, among: CandidateLoads) -> Option<RequestCost> {
         let member = self.member(candidate)?;
-        let (load, work) = (self.load(candidate), self.work(candidate));
+        let work = self.work(candidate);
         let eviction = Eviction {
             work,
             new_conversation: self.is_new_conversation.then_some(self.prompt_tokens),
@@ -218,7 +218,7 @@ impl<'a> PickContext<'a> {
                 &self.working_sets,
                 &self.latency,
             ),
-            ..RequestCost::at(&member.endpoint, load, work, among, &self.latency, self.now)
+            ..RequestCost::at(member, work, among, self)
         };
         let adapter = AdapterCost::at(member, self.model);
         cost.wait_s += adapter.wait_s;

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     endpoints::{LeaseRequest, LeaseTracker, WorkingSetModel},
     scheduling::{
-        CandidateRequests,
+        CandidateLoads,
         fixture::{PickFixture, kv_used},
     },
 };
@@ -150,7 +150,7 @@ fn eviction_costs_more_at_a_fuller_endpoint_and_nothing_in_a_full_pool_of_chats(
     let costs = |reuse, fill, is_new_conversation| {
         let working_sets = WorkingSetModel { reuse, fill, ..MODEL };
         let context = PickContext { working_sets, is_new_conversation, ..pool.context() };
-        let among = CandidateRequests::of(std::iter::empty());
+        let among = CandidateLoads::default();
         [0, 1].map(|at| context.cost(Candidate(at), among).unwrap().eviction_s)
     };
     let ([full, roomy], [_, in_full_pool]) = (costs(0.9, 0.5, false), costs(0.9, 1.0, false));

@@ -4,11 +4,11 @@
 //! score = lowest cost among the candidates / this candidate's cost
 //! ```
 //!
-//! The cost is the request's own TTFT plus what it costs others: its prefill slows their decode,
+//! The cost is the request's own latency plus what it costs others: its prefill slows their decode,
 //! delays later arrivals, and competes for KV cache. `convoy_picking`'s `scheduling/cost.rs`
 //! derives the formula.
 
-use convoy_picking::scheduling::{CandidateRequests, record_adapter_use};
+use convoy_picking::scheduling::{CandidateLoads, record_adapter_use};
 
 use super::normalize::score_lowest;
 use crate::prelude::*;
@@ -22,14 +22,8 @@ struct CostScorer;
 
 impl Scorer for CostScorer {
     fn score(&self, context: &PickContext<'_>, candidates: &[Candidate], scores: &mut [f64]) {
-        let is_known = |candidate: Candidate| context.load(candidate).is_some();
-        let any_is_known = candidates.iter().copied().any(is_known);
-        let among = CandidateRequests::of(candidates.iter().filter_map(|&it| context.load(it)));
+        let among = CandidateLoads::of(context, candidates.iter().copied());
         score_lowest(candidates, scores, |candidate| {
-            // An engine with an unknown load may be down, so it ranks last among known ones.
-            if any_is_known && !is_known(candidate) {
-                return f64::INFINITY;
-            }
             context.cost(candidate, among).map_or(f64::INFINITY, |cost| cost.total())
         });
     }

@@ -8,6 +8,8 @@
 //! The `ttft` module has the estimate. This scorer also serves as llm-d-router's `latency-scorer`,
 //! which needs an external predictor there.
 
+use convoy_picking::scheduling::CandidateLoads;
+
 use super::normalize::score_lowest;
 use crate::{prelude::*, ttft};
 
@@ -41,6 +43,11 @@ struct FirstTokenScorer;
 
 impl Scorer for FirstTokenScorer {
     fn score(&self, context: &PickContext<'_>, candidates: &[Candidate], scores: &mut [f64]) {
-        score_lowest(candidates, scores, |it| FLOOR_S + ttft::estimate_s(context, it));
+        let among = CandidateLoads::of(context, candidates.iter().copied());
+        score_lowest(candidates, scores, |candidate| {
+            // The estimate has no queue for an unknown load, which must not look idle.
+            let cost = context.cost(candidate, among).unwrap_or_default();
+            FLOOR_S + ttft::estimate_s(context, candidate) + cost.unknown_load_s
+        });
     }
 }

@@ -1,6 +1,6 @@
 //! How `cost-scorer` routes the requests of LoRA adapters.
 
-use convoy_picking::scheduling::CandidateRequests;
+use convoy_picking::scheduling::CandidateLoads;
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn an_adapter_costs_its_load_an_eviction_and_the_wait_for_a_slot() {
     let mut world = PickFixture::of(&rows);
     let mut costs = |model: &str| {
         model.clone_into(&mut world.model);
-        let cost = |at| world.context().cost(Candidate(at), CandidateRequests::default());
+        let cost = |at| world.context().cost(Candidate(at), CandidateLoads::default());
         [0, 1, 2].map(|at| cost(at).unwrap().total())
     };
     let (base, adapter) = (costs("base"), costs("a"));

@@ -10,6 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use convoy_picking::endpoints::RequestTracker;
+
 use super::*;
 
 const BLOCK_TOKENS: u32 = 64;
@@ -71,6 +73,29 @@ impl SimulatedPool {
             }
         }
         world.latency = self.estimator.update(world.view.observed(), world.now);
+    }
+
+    /// Sends a streaming request to an engine, without a pick.
+    fn start(&self, engine: usize) -> RequestTracker {
+        let (world, state) = (&self.world, &self.world.view.members[engine].endpoint.state);
+        let estimate =
+            state.latency.estimate(PrefillWork::new(64, 64), 64, &world.latency, world.now);
+        RequestTracker::start(
+            state,
+            state,
+            estimate,
+            true,
+            1,
+            world.now,
+            convoy_runtime::clock::now,
+        )
+    }
+
+    /// Records a response of 101 tokens that begins now.
+    fn respond(&self, engine: usize, ttft: Duration, tpot: Duration) {
+        let mut tracker = self.start(engine);
+        tracker.on_tokens(1, self.world.now + ttft);
+        tracker.on_end(Some(101), self.world.now + ttft + 100 * tpot);
     }
 
     fn requests(&self) -> Vec<u32> {
@@ -189,18 +214,16 @@ fn a_hot_prefix_spreads_before_the_learned_batch_size_is_reached() {
     for (running, expected) in [(3, 0), (4, 1)] {
         let mut pool = SimulatedPool::of(&[1, 1]);
         pool.world = PickFixture::of(&[engine(4, 1).with_match(150), engine(0, 0)]);
-        let warm = pool.world.view.members[0].endpoint.state.clone();
-        // Most prompts are prefilled immediately, and two wait for a batch slot.
-        for time_ms in [12; 50].into_iter().chain([700; 2]) {
-            let (work, now) = (PrefillWork::new(64, 9600), pool.world.now);
-            warm.latency.prefill_started(work, now);
-            warm.latency.prefill_finished(work, now + Duration::from_millis(time_ms));
-            pool.advance(Duration::from_millis(time_ms));
+        for _ in 0..5 {
+            let scrape = Sample::new(engine_load(4, 1), pool.world.now);
+            pool.world.view.members[0].sample = Some(Arc::new(scrape));
+            pool.advance(Duration::from_millis(500));
         }
         for (member, running) in pool.world.view.members.iter_mut().zip([running, 0]) {
             let load = engine_load(running, 0);
             member.sample = Some(Arc::new(Sample::new(load, pool.world.now)));
         }
+        pool.advance(Duration::from_millis(100));
         assert_eq!(pool.send(150), expected, "with {running} running");
     }
 }
@@ -231,4 +254,90 @@ fn a_slow_engine_does_not_idle_beside_a_busy_pool() {
     slow.set_slowdown_factor(2.0);
     pool.world.latency.decode_slowdown = 15.0;
     assert_eq!(pool.send(150), 1);
+}
+
+const TTFT: Duration = Duration::from_millis(12);
+const TPOT: Duration = Duration::from_millis(10);
+
+#[test]
+fn a_cache_that_long_responses_have_filled_is_avoided() {
+    let filled = |used| engine(4, 0).with_kv_cache(1000, used);
+    let short_prompts = |world: &mut PickFixture| {
+        world.view.members[0].endpoint.state.latency.add_kv_tokens(100);
+        world.view.members[1].endpoint.state.latency.add_kv_tokens(400);
+    };
+    assert_eq!(pick_between(filled(0.97), filled(0.05), short_prompts), 1);
+}
+
+#[test]
+fn of_two_idle_engines_the_one_that_decodes_faster_wins() {
+    for (tpot_ms, ties) in [(55, false), (20, false), (12, true)] {
+        let mut pool = SimulatedPool::of(&[1, 1]);
+        for _ in 0..4 {
+            pool.respond(0, TTFT, Duration::from_millis(tpot_ms));
+            pool.respond(1, TTFT, TPOT);
+            pool.advance(Duration::from_millis(100));
+        }
+        let scores = scores(&pool.world, "cost-scorer", "");
+        assert_eq!((scores[0] > 0.98, scores[1] > 0.98), (ties, true), "at {tpot_ms} ms");
+    }
+}
+
+/// Each engine has 16 batch slots. No response ends, and no scrape shows a queue.
+#[test]
+fn no_batch_fills_up_beside_an_idle_engine() {
+    let (mut pool, system_blocks) = (SimulatedPool::of(&[1; 8]), 32);
+    pool.world = PickFixture::of(&vec![engine(0, 0); 8]);
+    for _ in 0..160 {
+        let picked = pool.send(system_blocks + 1);
+        pool.world.matched[picked] = system_blocks;
+        pool.world.view.members[picked].endpoint.state.load.request_started(1, 64);
+        pool.advance(Duration::from_millis(20));
+        for member in &mut pool.world.view.members {
+            member.sample = Some(Arc::new(Sample::new(engine_load(0, 0), pool.world.now)));
+        }
+        let requests = pool.requests();
+        assert!(requests[picked] <= 16 || !requests.contains(&0), "{requests:?}");
+    }
+    assert_eq!(pool.requests(), [20; 8]);
+}
+
+#[test]
+fn a_scraped_queue_counts_even_if_no_prefill_is_pending() {
+    assert_eq!(pick_between(engine(16, 16), engine(15, 0), |_| {}), 1);
+}
+
+#[test]
+fn an_engine_with_stale_metrics_keeps_its_conversations_while_it_responds() {
+    // Rows are (cached blocks, whether it has responded, whether a response is overdue, pick).
+    let rows =
+        [(30, true, false, 0), (30, false, false, 1), (30, true, true, 1), (0, true, false, 1)];
+    for (cached, has_responded, is_overdue, expected) in rows {
+        let mut pool = SimulatedPool::of(&[1, 1]);
+        pool.world = PickFixture::of(&[engine(0, 0).stale().with_match(cached), engine(0, 0)]);
+        if has_responded {
+            pool.respond(0, TTFT, Duration::ZERO);
+        }
+        if is_overdue {
+            drop(pool.start(0));
+        }
+        pool.advance(Duration::from_secs(1));
+        assert_eq!(pool.send(31), expected, "{cached}, {has_responded} and {is_overdue}");
+    }
+}
+
+#[test]
+fn without_any_metrics_the_load_is_what_is_in_flight() {
+    for (in_flight, expected) in [(6, 0), (14, 1)] {
+        let warm = unscraped().with_requests(in_flight, 0);
+        assert_eq!(
+            pick_between(warm, unscraped(), |world| {
+                let latency = &world.view.members[0].endpoint.state.latency;
+                for _ in 0..in_flight {
+                    latency.prefill_finished(PrefillWork::new(0, 0), world.now);
+                }
+            }),
+            expected
+        );
+    }
 }

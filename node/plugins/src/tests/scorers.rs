@@ -240,11 +240,12 @@ fn the_lowest_sum_of_backlog_prefill_and_kv_pressure_scores_one() {
 }
 
 #[test]
-fn unknown_kv_usage_counts_as_full_and_an_unknown_load_ranks_last() {
+fn an_unknown_load_without_a_sign_of_life_costs_a_second_more() {
     let rows = [kv_used(0.0), loaded(Load::default()), unscraped()];
     let mut world = PickFixture { prompt: Some((10, 500)), ..PickFixture::of(&rows) };
     world.latency = prefill_rate(10_000.0);
-    check_in(&world, "cost-scorer", "", &[1.0, 0.25, 0.0]);
+    check_in(&world, "cost-scorer", "", &[1.0, 0.5 / 1.55, 0.5 / 1.55]);
+    check_in(&world, "first-token-scorer", "", &[1.0, 0.52 / 1.57, 0.52 / 1.57]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
-use convoy_picking::scheduling::{CandidateRequests, Decision, PickContext, RequestCost, Scored};
+use convoy_picking::scheduling::{CandidateLoads, Decision, PickContext, RequestCost, Scored};
 use convoy_proto::admin::RequestCostReport;
 
 use super::record::{PickRecord, RequestRecord, truncate_name};
@@ -203,8 +203,8 @@ impl PickScores<'_> {
     /// Copies the best `limit` candidates.
     fn copy_best(&self, limit: usize, ranking: &mut Vec<(usize, Scored)>, recent: &mut RecentPick) {
         rank(&self.decision, limit, ranking);
-        let loads = self.decision.totals().filter_map(|scored| self.context.load(scored.candidate));
-        let among = self.decision.uses_cost().then(|| CandidateRequests::of(loads));
+        let candidates = self.decision.totals().map(|scored| scored.candidate);
+        let among = self.decision.uses_cost().then(|| CandidateLoads::of(self.context, candidates));
         for &(position, scored) in &*ranking {
             let Some(candidate) = self.candidate(scored, among) else { continue };
             recent.candidates.push(candidate);
@@ -216,11 +216,11 @@ impl PickScores<'_> {
         }
     }
 
-    /// Records one candidate. The cost needs `among`, the request counts of all candidates.
+    /// Records one candidate. The cost needs `among`, the loads of all candidates.
     fn candidate(
         &self,
         Scored { candidate, score }: Scored,
-        among: Option<CandidateRequests>,
+        among: Option<CandidateLoads>,
     ) -> Option<CandidateRecord> {
         let (member, load) = (self.context.member(candidate)?, self.context.load(candidate));
         let kv_used_ratio = load.and_then(|load| load.kv_used_ratio());
@@ -250,6 +250,8 @@ fn report(cost: RequestCost) -> RequestCostReport {
         delay_s: to_f32(cost.delay_s),
         kv_pressure_s: to_f32(cost.kv_pressure_s),
         eviction_s: to_f32(cost.eviction_s),
+        decode_s: to_f32(cost.decode_s),
+        unknown_load_s: to_f32(cost.unknown_load_s),
     }
 }
 

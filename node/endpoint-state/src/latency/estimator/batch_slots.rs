@@ -1,119 +1,149 @@
-//! Estimates how many requests an engine runs at once, and the wait for a batch slot.
+//! Estimates how many requests an engine runs at once.
 //!
-//! No engine exports that limit. A scrape that shows a queue suggests it, but requests also queue
-//! while others are prefilled. So only the time that prefill does not explain counts as a wait.
+//! No engine exports that limit. Its sign is a queue while the number of running requests stays
+//! the same. Requests also queue while others are prefilled, so only the scrapes count that no
+//! prefill backlog explains.
 
 use std::time::{Duration, Instant};
 
-use crate::{
-    latency::{BatchSlots, QUEUEING_FACTOR},
-    load::Sample,
-};
+use super::window::SlidingWindow;
+use crate::load::Sample;
 
 /// The estimate expires after this long without a queue. The limit may have been the KV cache,
 /// which allows a varying number of requests.
 const EXPIRY: Duration = Duration::from_mins(1);
 
-/// The weight of the latest wait in the EWMA.
-const EWMA_WEIGHT: f64 = 0.25;
+/// A backlog explains the queue in a scrape for this long. It covers the time between two updates.
+const BACKLOG_LAG: Duration = Duration::from_millis(200);
+
+/// Requests that arrive during a step are shown as waiting. So a queue counts once the waiting
+/// requests of consecutive scrapes add up to this number, and to a quarter of the running ones.
+const WAITING_MIN: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct BatchSlotEstimator {
-    /// The most requests that ran while others waited, and when a queue was last seen.
-    full: Option<(u32, Instant)>,
-    wait_s: Option<f64>,
+    /// The running requests of the scrapes that showed a queue for batch slots.
+    counts: SlidingWindow<f64>,
+    queued_at: Option<Instant>,
+    backlogged_at: Option<Instant>,
+    scraped_at: Option<Instant>,
+    /// The running requests of the last scrape.
+    running: u32,
+    /// The sum of the waiting requests since `running` changed.
+    waiting: u32,
+    /// Whether the last scrape showed more running requests than the estimate, and no queue.
+    was_exceeded: bool,
 }
 
 impl BatchSlotEstimator {
-    pub(super) fn observe_scrape(&mut self, sample: &Sample, now: Instant) {
-        let Some(running @ 1..) = sample.load.running_requests else { return self.expire(now) };
-        if sample.load.waiting_requests.unwrap_or(0) > 0 {
-            // Take the maximum: a request may be shown as waiting just before it gets a slot.
-            let slots = self.full.map_or(running, |(slots, _)| slots.max(running));
-            self.full = Some((slots, sample.sampled_at));
-        } else if self.full.is_some_and(|(slots, _)| running > slots) {
-            *self = Self::default();
-        }
-        self.expire(now);
+    /// Records that the engine has enough to prefill to make requests wait.
+    pub(super) fn observe_backlog(&mut self, now: Instant) {
+        self.backlogged_at = Some(now);
     }
 
-    /// Records that some `prompts` took `time_s`, where the model predicts `predicted_s`.
-    pub(super) fn observe_time(&mut self, prompts: f64, time_s: f64, predicted_s: f64) {
-        if self.full.is_some() && time_s > QUEUEING_FACTOR * predicted_s {
-            let wait_s = (time_s - predicted_s) / prompts;
-            let mean_s = self.wait_s.get_or_insert(wait_s);
-            *mean_s += EWMA_WEIGHT * (wait_s - *mean_s);
+    /// Adds the latest scrape. Passing the same one again changes nothing.
+    pub(super) fn observe_scrape(&mut self, sample: &Sample) {
+        let at = sample.sampled_at;
+        if self.scraped_at.replace(at) == Some(at) {
+            return;
+        }
+        let running = sample.load.running_requests.unwrap_or(0);
+        let waiting = sample.load.waiting_requests.unwrap_or(0);
+        let is_explained = self.backlogged_at.is_some_and(|it| at <= it + BACKLOG_LAG);
+        let earlier = if running == self.running { self.waiting } else { 0 };
+        let is_queue = running > 0 && waiting > 0 && !is_explained;
+        self.waiting = if is_queue { earlier.saturating_add(waiting) } else { 0 };
+        self.running = running;
+
+        let is_exceeded =
+            waiting == 0 && self.counts.median().is_some_and(|count| f64::from(running) > count);
+        if !self.has_queued_within(EXPIRY, at) || is_exceeded && self.was_exceeded {
+            self.counts = SlidingWindow::default();
+        }
+        self.was_exceeded = is_exceeded;
+        if self.has_queue() {
+            self.counts.push(running.into(), at);
+            self.queued_at = Some(at);
         }
     }
 
-    pub(super) fn estimate(&self) -> Option<BatchSlots> {
-        let (count, _) = self.full?;
-        Some(BatchSlots {
-            count,
-            wait: Duration::try_from_secs_f64(self.wait_s.unwrap_or(0.0)).ok()?,
-        })
+    /// The number of batch slots. What one scrape suggests holds only until the next.
+    pub(super) fn estimate(&self, now: Instant) -> Option<u32> {
+        if !self.has_queued_within(EXPIRY, now) {
+            return None;
+        }
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it was a u32")]
+        let learned = self.counts.median().map(|count| count as u32);
+        learned.or(self.has_queue().then_some(self.running))
     }
 
-    fn expire(&mut self, now: Instant) {
-        if self.full.is_some_and(|(_, at)| now.saturating_duration_since(at) > EXPIRY) {
-            *self = Self::default();
-        }
+    /// Whether requests have waited for a batch slot in the `time` before `now`.
+    pub(super) fn has_queued_within(&self, time: Duration, now: Instant) -> bool {
+        self.queued_at.is_some_and(|at| now.saturating_duration_since(at) <= time)
+    }
+
+    fn has_queue(&self) -> bool {
+        self.waiting >= WAITING_MIN.max(self.running / 4)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use convoy_runtime::clock;
-
     use super::*;
     use crate::load::Load;
 
-    fn scrape(estimator: &mut BatchSlotEstimator, running: u32, waiting: u32, now: Instant) {
-        let (running_requests, waiting_requests) = (Some(running), Some(waiting));
-        let load = Load { waiting_requests, running_requests, ..Load::default() };
-        estimator.observe_scrape(&Sample::new(load, now), now);
-    }
+    const INTERVAL: Duration = Duration::from_millis(500);
 
-    /// An engine that runs four requests, where a fifth has waited half a second.
-    fn full(now: Instant) -> BatchSlotEstimator {
-        let mut estimator = BatchSlotEstimator::default();
-        scrape(&mut estimator, 4, 1, now);
-        estimator.observe_time(1.0, 0.625, 0.125);
-        estimator
-    }
-
-    #[test]
-    fn a_queue_and_an_unexplained_wait_reveal_the_batch_slots() {
-        let wait = Duration::from_millis(500);
-        assert_eq!(full(clock::now()).estimate(), Some(BatchSlots { count: 4, wait }));
-    }
-
-    #[test]
-    fn a_queue_with_fewer_running_requests_does_not_lower_the_estimate() {
-        let mut estimator = full(clock::now());
-        scrape(&mut estimator, 2, 1, clock::now());
-        assert_eq!(estimator.estimate().map(|slots| slots.count), Some(4));
-    }
-
-    #[test]
-    fn neither_a_queue_nor_a_delay_alone_reveals_a_wait() {
-        for (waiting, time_s, wait) in [(1, 0.2, Some(Duration::ZERO)), (0, 0.625, None)] {
-            let mut estimator = BatchSlotEstimator::default();
-            scrape(&mut estimator, 4, waiting, clock::now());
-            estimator.observe_time(1.0, time_s, 0.125);
-            assert_eq!(estimator.estimate().map(|slots| slots.wait), wait);
+    /// The estimate after scrapes that show these running and waiting requests.
+    fn estimate(scrapes: &[(u32, u32)], has_backlog: bool) -> Option<u32> {
+        let (mut estimator, mut now) =
+            (BatchSlotEstimator::default(), convoy_runtime::clock::now());
+        for &(running, waiting) in scrapes {
+            now += INTERVAL;
+            if has_backlog {
+                estimator.observe_backlog(now);
+            }
+            let (running_requests, waiting_requests) = (Some(running), Some(waiting));
+            let sample =
+                Sample::new(Load { waiting_requests, running_requests, ..Load::default() }, now);
+            estimator.observe_scrape(&sample);
+            estimator.observe_scrape(&sample);
         }
+        estimator.estimate(now)
+    }
+
+    #[test]
+    fn a_long_or_lasting_queue_reveals_the_batch_slots() {
+        assert_eq!(estimate(&[(16, 16)], false), Some(16));
+        assert_eq!(estimate(&[(4, 1); 3], false), Some(4));
+    }
+
+    #[test]
+    fn a_queue_that_passes_or_that_prefill_explains_reveals_nothing() {
+        assert_eq!(estimate(&[(4, 1); 2], false), None);
+        assert_eq!(estimate(&[(4, 1), (5, 1), (6, 1)], false), None);
+        assert_eq!(estimate(&[(1, 9), (10, 0)], false), None);
+        assert_eq!(estimate(&[(4, 9); 5], true), None);
     }
 
     #[test]
     fn the_estimate_expires_when_more_requests_run_or_none_waits_for_a_minute() {
-        let now = clock::now();
-        for (running, after_s, is_kept) in
-            [(4, 59, true), (5, 1, false), (4, 61, false), (0, 61, false)]
-        {
-            let mut estimator = full(now);
-            scrape(&mut estimator, running, 0, now + Duration::from_secs(after_s));
-            assert_eq!(estimator.estimate().is_some(), is_kept, "{running} after {after_s} s");
+        for (running, scrapes, expected) in [(4, 118, Some(4)), (5, 2, None), (4, 122, None)] {
+            let history = [vec![(4, 3); 3], vec![(running, 0); scrapes]].concat();
+            assert_eq!(estimate(&history, false), expected, "{scrapes} scrapes with {running}");
+        }
+    }
+
+    #[test]
+    fn no_scrape_moves_a_settled_estimate_and_any_history_is_forgotten() {
+        for seed in 0..200 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut any = || random.u32(..) >> random.u32(0..32);
+            let mut scrapes: Vec<_> = (0..seed).map(|_| (any(), any())).collect();
+            scrapes.extend([(16, 2); 120]);
+            assert_eq!(estimate(&scrapes, false), Some(16), "seed {seed}");
+            scrapes.push((any(), any() * u32::from(seed % 2 == 0)));
+            assert_eq!(estimate(&scrapes, false), Some(16), "seed {seed}");
         }
     }
 }

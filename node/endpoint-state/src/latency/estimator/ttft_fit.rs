@@ -1,180 +1,211 @@
-//! Fits the latency coefficients by weighted, non-negative least squares with exponential
-//! forgetting.
+//! Fits the latency coefficients with a robust extended Kalman filter.
 //!
 //! ```text
-//! minimize  Σ γ^age · w · (t - θ·x)²  +  Σ ρ · scale² · (θ - prior)²   subject to θ ≥ 0
-//!
-//! x  prompts, uncached tokens, attention cost, output tokens     t  measured time
-//! w  confidence / max(t, θ·x, 20 ms)                             γ  0.998 per observation
+//! state        ln θ, a random walk          x  prompts, uncached tokens, attention cost, output tokens
+//! observation  ln t = ln(θ·x) + noise       t  measured time
+//! Jacobian     θᵢ·xᵢ / θ·x, the share of each term in the predicted time
 //! ```
 //!
-//! The second sum is a ridge penalty towards the prior, with ρ = 0.01. The normal equations are
-//! accumulated and solved by Gaussian elimination. While a coefficient is negative, the lowest one
-//! is fixed at zero and the rest are solved again, which is a simplified active-set method.
+//! In logarithms, coefficients stay positive and errors are relative. A sample corrects the terms
+//! that make up its time, and the least certain of them most. So the first long prompts set the
+//! attention cost, and short ones hardly touch it.
 //!
-//! Source: the first sum is the exponentially weighted cost function of recursive least squares,
-//! <https://en.wikipedia.org/wiki/Recursive_least_squares_filter>. `latency/prefill.rs` defines the
-//! attention cost.
+//! A sample's influence is limited twice: its error is clipped, as in Huber's M-estimator, and the
+//! step is shortened until the predictions for recent samples change little. That makes a filter
+//! slow to leave a state that is far off. So a fresh one is regularly fitted to the recent samples,
+//! and takes over if it explains them much better.
 
-pub(super) const FEATURES: usize = 4;
+use std::{array, collections::VecDeque, f64::consts::LN_2};
 
-pub(super) type Features = [f64; FEATURES];
+use crate::{
+    counters::{float, seconds},
+    latency::{PoolLatency, TimedWork},
+};
 
-/// The forgetting factor γ. About the last 500 observations determine the fit.
-const FORGETTING: f64 = 0.998;
+const FEATURES: usize = 4;
 
-/// The prior of one coefficient, and the typical size of its feature. A single observation of that
-/// size outweighs the prior; a feature that never occurs keeps it.
+type Features = [f64; FEATURES];
+
+/// The TPOT before any response is observed.
+pub(super) const PRIOR_TPOT_S: f64 = 0.02;
+
+/// The first state. An attention cost of zero has no logarithm; this one equals the linear term at
+/// 400,000 tokens.
+const PRIOR: Features = [
+    PoolLatency::PRIOR.per_prompt_s,
+    PoolLatency::PRIOR.per_token_s,
+    PoolLatency::PRIOR.per_token_s / 200.0,
+    PRIOR_TPOT_S,
+];
+
+/// No coefficient leaves its prior by more than this factor.
+const PRIOR_ERROR_MAX: f64 = 1e5;
+
+/// The variance of each state at the start, which is also its limit: a factor of e.
+const PRIOR_VARIANCE: f64 = 1.0;
+
+/// The variance of a measured time: 30 %.
+const NOISE_VARIANCE: f64 = 0.3 * 0.3;
+
+/// The variance that each state gains per sample. The filter then averages some tens of samples.
+const DRIFT_VARIANCE: f64 = NOISE_VARIANCE / 450.0;
+
+/// A time counts as at most twice and at least half its prediction.
+const ERROR_MAX: f64 = LN_2;
+
+/// The relative change that one sample may cause in the predictions for recent samples.
+const STEP_MAX: f64 = 0.05;
+
+/// This many recent samples may change more, so that a new kind of prompt is learned at once.
+const NOVEL_SAMPLES_MAX: usize = 3;
+
+const RECENT_SAMPLES: usize = 32;
+
+/// The samples between two fresh fits.
+const REFIT_INTERVAL: u64 = 16;
+
+/// Some work, and the time that it took.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Prior {
-    pub(super) seconds: f64,
-    pub(super) scale: f64,
+pub(super) struct Timing {
+    work: Features,
+    pub(super) time_s: f64,
 }
 
-/// The weight ρ of the prior, relative to one observation that took a second.
-const PRIOR_WEIGHT: f64 = 0.01;
-
-/// Shorter times have the same weight as this one.
-const WEIGHTED_TIME_MIN_S: f64 = 0.02;
-
-/// The normal equations `matrix · θ = right`, without the prior.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LeastSquares {
-    prior: [Prior; FEATURES],
-    matrix: [Features; FEATURES],
-    right: Features,
-}
-
-impl LeastSquares {
-    pub(super) fn new(prior: [Prior; FEATURES]) -> Self {
-        Self { prior, matrix: [[0.0; FEATURES]; FEATURES], right: [0.0; FEATURES] }
+impl From<TimedWork> for Timing {
+    fn from(timed: TimedWork) -> Self {
+        let TimedWork { time_us, prompts, tokens, attention, output_tokens } = timed;
+        let work = [prompts, tokens, attention, output_tokens].map(float);
+        Self { work, time_s: seconds(time_us.max(1)) }
     }
+}
 
-    /// Adds an observation. A `confidence` below 1 lowers its weight.
-    ///
-    /// The variance is taken to grow with the measured or predicted time, so that one long prompt
-    /// that was unexpectedly cached does not outweigh hundreds of others.
-    pub(super) fn observe(&mut self, features: Features, seconds: f64, confidence: f64) {
-        let predicted = dot(self.solve(), features);
-        let weight = confidence / seconds.max(predicted).max(WEIGHTED_TIME_MIN_S);
-        for ((row, time), feature) in self.matrix.iter_mut().zip(&mut self.right).zip(features) {
-            *time = *time * FORGETTING + weight * feature * seconds;
-            for (product, other) in row.iter_mut().zip(features) {
-                *product = *product * FORGETTING + weight * feature * other;
-            }
+#[derive(Debug)]
+pub(super) struct TtftFit {
+    filter: KalmanFilter,
+    recent: VecDeque<Timing>,
+    samples: u64,
+}
+
+impl Default for TtftFit {
+    fn default() -> Self {
+        Self { filter: KalmanFilter::new(PRIOR), recent: VecDeque::new(), samples: 0 }
+    }
+}
+
+impl TtftFit {
+    pub(super) fn observe(&mut self, timing: Timing) {
+        self.samples += 1;
+        // The first samples have little but the prior to contradict.
+        let step_max = STEP_MAX.max(2.0 / float(self.samples));
+        let before = self.filter.coefficients;
+        self.filter.observe(timing, |after| {
+            let change = |it: &&Timing| (dot(after, it.work) / dot(before, it.work) - 1.0).abs();
+            self.recent.iter().filter(|it| change(it) > step_max).count() <= NOVEL_SAMPLES_MAX
+        });
+        if self.recent.len() == RECENT_SAMPLES {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(timing);
+        if self.samples.is_multiple_of(REFIT_INTERVAL) {
+            self.refit();
         }
     }
 
-    /// Returns the non-negative coefficients that fit best, in seconds per unit of each feature.
-    pub(super) fn solve(&self) -> Features {
-        let mut is_zero = [false; FEATURES];
-        loop {
-            let solved = self.solve_without(is_zero);
-            let lowest = solved.iter().enumerate().min_by(|(_, a), (_, b)| a.total_cmp(b));
-            match lowest {
-                Some((feature, &seconds)) if seconds < 0.0 => {
-                    if let Some(is_zero) = is_zero.get_mut(feature) {
-                        *is_zero = true;
-                    }
-                }
-                _ => return solved,
-            }
-        }
+    /// The seconds per prompt, uncached token, unit of attention cost and output token.
+    pub(super) fn coefficients(&self) -> Features {
+        self.filter.coefficients
     }
 
-    /// Solves the normal equations with the coefficients in `is_zero` fixed at zero. The matrix is
-    /// positive definite, so it needs no pivoting.
+    pub(super) fn predicted_s(&self, timing: &Timing) -> f64 {
+        dot(self.filter.coefficients, timing.work)
+    }
+
+    /// The share of decode in the predicted time.
+    pub(super) fn decode_share(&self, timing: &Timing) -> f64 {
+        let [.., decode] = self.filter.shares(timing.work);
+        decode
+    }
+
+    /// Whether the fit has seen enough of such work to predict it better than one sample would.
+    pub(super) fn is_settled_for(&self, timing: &Timing) -> bool {
+        let shares = self.filter.shares(timing.work);
+        dot(self.filter.covariance.map(|row| dot(row, shares)), shares) < NOISE_VARIANCE / 3.0
+    }
+
+    /// Starts afresh from the recent samples, if that halves their error.
+    fn refit(&mut self) {
+        let mut ratios: Vec<f64> =
+            self.recent.iter().map(|it| it.time_s / dot(PRIOR, it.work)).collect();
+        ratios.sort_unstable_by(f64::total_cmp);
+        let Some(median) = ratios.get(ratios.len() / 2) else { return };
+        let scale = median.clamp(1.0 / PRIOR_ERROR_MAX, PRIOR_ERROR_MAX);
+        let mut fresh = KalmanFilter::new(PRIOR.map(|prior| prior * scale));
+        // The second pass corrects the linearization of the first.
+        for &timing in self.recent.iter().chain(&self.recent) {
+            fresh.observe(timing, |_| true);
+        }
+        let loss = |filter: &KalmanFilter| -> f64 {
+            self.recent.iter().map(|it| filter.error(it).abs().min(ERROR_MAX).powi(2)).sum()
+        };
+        if loss(&fresh) < loss(&self.filter) / 2.0 {
+            self.filter = fresh;
+        }
+    }
+}
+
+#[derive(Debug)]
+struct KalmanFilter {
+    coefficients: Features,
+    /// The covariance of their logarithms.
+    covariance: [Features; FEATURES],
+}
+
+impl KalmanFilter {
+    fn new(coefficients: Features) -> Self {
+        let row = |row| array::from_fn(|column| if row == column { PRIOR_VARIANCE } else { 0.0 });
+        Self { coefficients, covariance: array::from_fn(row) }
+    }
+
+    /// Corrects the coefficients, by the longest step whose result `is_acceptable`.
     #[expect(clippy::indexing_slicing, reason = "all indexes are below FEATURES")]
-    #[expect(clippy::needless_range_loop, reason = "rows and columns are read together")]
-    fn solve_without(&self, is_zero: [bool; FEATURES]) -> Features {
-        let (mut matrix, mut right) = (self.matrix, self.right);
-        for feature in 0..FEATURES {
-            let Prior { seconds, scale } = self.prior[feature];
-            let weight = PRIOR_WEIGHT * scale * scale;
-            matrix[feature][feature] += weight;
-            right[feature] += weight * seconds;
-            if is_zero[feature] {
-                for other in 0..FEATURES {
-                    (matrix[feature][other], matrix[other][feature]) = (0.0, 0.0);
-                }
-                (matrix[feature][feature], right[feature]) = (1.0, 0.0);
+    fn observe(&mut self, timing: Timing, is_acceptable: impl Fn(Features) -> bool) {
+        for (at, row) in self.covariance.iter_mut().enumerate() {
+            row[at] = (row[at] + DRIFT_VARIANCE).min(PRIOR_VARIANCE);
+        }
+        let (shares, error) = (self.shares(timing.work), self.error(&timing));
+        let direction = self.covariance.map(|row| dot(row, shares));
+        let mut gain =
+            (ERROR_MAX / error.abs()).min(1.0) / (dot(direction, shares) + NOISE_VARIANCE);
+        let stepped = |gain: f64| -> Features {
+            array::from_fn(|at| {
+                let coefficient = self.coefficients[at] * (gain * direction[at] * error).exp();
+                coefficient.clamp(PRIOR[at] / PRIOR_ERROR_MAX, PRIOR[at] * PRIOR_ERROR_MAX)
+            })
+        };
+        while gain > f64::EPSILON && !is_acceptable(stepped(gain)) {
+            gain /= 2.0;
+        }
+        self.coefficients = stepped(gain);
+        // A sample that was followed only in part removes only that part of the uncertainty.
+        for (row, along) in self.covariance.iter_mut().zip(direction) {
+            for (cell, across) in row.iter_mut().zip(direction) {
+                *cell -= gain * along * across;
             }
         }
-        for pivot in 0..FEATURES {
-            for row in pivot + 1..FEATURES {
-                let factor = matrix[row][pivot] / matrix[pivot][pivot];
-                for column in pivot..FEATURES {
-                    matrix[row][column] -= factor * matrix[pivot][column];
-                }
-                right[row] -= factor * right[pivot];
-            }
-        }
-        let mut solved = [0.0; FEATURES];
-        for row in (0..FEATURES).rev() {
-            let known: f64 = (row + 1..FEATURES).map(|at| matrix[row][at] * solved[at]).sum();
-            solved[row] = (right[row] - known) / matrix[row][row];
-        }
-        solved
+    }
+
+    /// The logarithm of the measured time over the predicted one.
+    fn error(&self, timing: &Timing) -> f64 {
+        (timing.time_s / dot(self.coefficients, timing.work)).ln()
+    }
+
+    #[expect(clippy::indexing_slicing, reason = "all indexes are below FEATURES")]
+    fn shares(&self, work: Features) -> Features {
+        let predicted_s = dot(self.coefficients, work);
+        array::from_fn(|at| self.coefficients[at] * work[at] / predicted_s)
     }
 }
 
-pub(super) fn dot(a: Features, b: Features) -> f64 {
+fn dot(a: Features, b: Features) -> f64 {
     a.iter().zip(b).map(|(a, b)| a * b).sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const PRIOR: [Prior; FEATURES] = [
-        Prior { seconds: 0.01, scale: 1.0 },
-        Prior { seconds: 0.000_04, scale: 1000.0 },
-        Prior { seconds: 0.0, scale: 1000.0 },
-        Prior { seconds: 0.01, scale: 100.0 },
-    ];
-
-    #[test]
-    fn without_observations_the_fit_is_the_prior() {
-        let solved = LeastSquares::new(PRIOR).solve();
-        for (solved, prior) in solved.into_iter().zip(PRIOR) {
-            assert!((solved - prior.seconds).abs() < 1e-9, "{solved}");
-        }
-    }
-
-    /// The engine is a hundred times slower than the prior.
-    #[test]
-    fn the_coefficients_are_recovered_from_total_times() {
-        let (mut fit, mut random) = (LeastSquares::new(PRIOR), fastrand::Rng::with_seed(7));
-        let truth = [0.05, 0.004, 0.000_2, 0.03];
-        for _ in 0..300 {
-            let tokens = f64::from(random.u32(10..8000));
-            let output = if random.bool() { 0.0 } else { f64::from(random.u32(1..300)) };
-            let features = [f64::from(random.u32(1..4)), tokens, tokens * tokens / 2000.0, output];
-            let time_s = dot(features, truth);
-            fit.observe(features, time_s * (0.9 + 0.2 * random.f64()), 1.0);
-        }
-        for (solved, truth) in fit.solve().into_iter().zip(truth).skip(1) {
-            assert!((solved / truth - 1.0).abs() < 0.15, "{solved} for {truth}");
-        }
-    }
-
-    #[test]
-    fn one_long_prompt_that_was_unexpectedly_cached_changes_little() {
-        let mut fit = LeastSquares::new(PRIOR);
-        for tokens in (1..=200).map(|step| f64::from(step) * 200.0) {
-            fit.observe([1.0, tokens, 0.0, 0.0], 0.01 + tokens * 0.000_025, 1.0);
-        }
-        fit.observe([1.0, 100_000.0, 0.0, 0.0], 0.02, 1.0);
-        let token_s = fit.solve()[1];
-        assert!((token_s / 0.000_025 - 1.0).abs() < 0.05, "{token_s}");
-    }
-
-    #[test]
-    fn no_coefficient_is_negative() {
-        let mut fit = LeastSquares::new(PRIOR);
-        for tokens in [100.0, 1000.0, 10_000.0] {
-            fit.observe([1.0, tokens, tokens * tokens / 2000.0, 0.0], tokens.sqrt() / 100.0, 1.0);
-        }
-        assert!(fit.solve().iter().all(|&seconds| seconds >= 0.0), "{:?}", fit.solve());
-    }
 }

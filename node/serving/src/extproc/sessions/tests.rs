@@ -207,9 +207,8 @@ fn prefill_time_is_attributed_to_the_prefill_endpoint() {
     let prompt = format!(r#"{{"prompt": "{}", "stream": true}}"#, "word ".repeat(2000));
     let served = picker.exchange(&[], "/v1/completions", &prompt, "data: {}\n\n");
     let view = picker.0.service.view.load();
-    let has_prefilled = |member: &&Member| {
-        member.endpoint.state.latency.take_observations().timed.prefill.prompts > 0
-    };
+    let has_prefilled =
+        |member: &&Member| member.endpoint.state.latency.observations().streamed.prompts > 0;
     let prefillers = view.members.iter().filter(has_prefilled);
     let prefillers: Vec<_> =
         prefillers.map(|member| Some(member.endpoint.address_text.clone())).collect();
