@@ -30,7 +30,7 @@ struct SimulatedEngine {
     /// Its slowdown factor, where 1 is full speed.
     slowdown: u32,
     /// The pending prefills, with their completion times.
-    pending: VecDeque<(PrefillWork, Instant)>,
+    pending: VecDeque<(RequestTracker, Instant)>,
     requests: u32,
     tokens: u32,
 }
@@ -53,47 +53,41 @@ impl SimulatedPool {
         let rank = |&at: &usize| (scores[at].to_bits(), u32::MAX - self.engines[at].requests);
         let best = (0..scores.len()).max_by_key(rank).unwrap();
         let uncached = (blocks - world.matched[best]) * BLOCK_TOKENS;
-        let (work, engine) =
-            (PrefillWork::new(uncached, blocks * BLOCK_TOKENS), &mut self.engines[best]);
+        let tracker = self.start(best, PrefillWork::new(uncached, blocks * BLOCK_TOKENS));
+        let engine = &mut self.engines[best];
         let begins_at = engine.pending.back().map_or(world.now, |&(_, done_at)| done_at);
         let time = (Duration::from_millis(10) + TOKEN_TIME * uncached) * engine.slowdown;
-        engine.pending.push_back((work, begins_at + time));
+        engine.pending.push_back((tracker, begins_at + time));
         engine.requests += 1;
         engine.tokens += uncached;
-        world.view.members[best].endpoint.state.latency.prefill_started(work, world.now);
         best
     }
 
     fn advance(&mut self, time: Duration) {
         let world = &mut self.world;
         world.now += time;
-        for (member, engine) in world.view.members.iter().zip(&mut self.engines) {
-            while let Some((work, at)) = engine.pending.pop_front_if(|(_, at)| *at <= world.now) {
-                member.endpoint.state.latency.prefill_finished(work, at);
+        for engine in &mut self.engines {
+            while let Some((mut tracker, at)) =
+                engine.pending.pop_front_if(|(_, at)| *at <= world.now)
+            {
+                tracker.on_tokens(1, at);
             }
         }
         world.latency = self.estimator.update(world.view.observed(), world.now);
     }
 
     /// Sends a streaming request to an engine, without a pick.
-    fn start(&self, engine: usize) -> RequestTracker {
+    fn start(&self, engine: usize, work: PrefillWork) -> RequestTracker {
         let (world, state) = (&self.world, &self.world.view.members[engine].endpoint.state);
-        let estimate =
-            state.latency.estimate(PrefillWork::new(64, 64), 64, &world.latency, world.now);
-        RequestTracker::start(
-            state,
-            state,
-            estimate,
-            true,
-            1,
-            world.now,
-            convoy_runtime::clock::now,
-        )
+        let estimate = state.latency.estimate(work, 0, &world.latency, world.now);
+        RequestTracker::start(state, state, estimate, true, 1, world.now, || {
+            PickFixture::of(&[]).now
+        })
     }
 
     /// Records a response of 101 tokens that begins now.
     fn respond(&self, engine: usize, ttft: Duration, tpot: Duration) {
-        let mut tracker = self.start(engine);
+        let mut tracker = self.start(engine, PrefillWork::new(64, 64));
         tracker.on_tokens(1, self.world.now + ttft);
         tracker.on_end(Some(101), self.world.now + ttft + 100 * tpot);
     }
@@ -319,7 +313,7 @@ fn an_engine_with_stale_metrics_keeps_its_conversations_while_it_responds() {
             pool.respond(0, TTFT, Duration::ZERO);
         }
         if is_overdue {
-            drop(pool.start(0));
+            drop(pool.start(0, PrefillWork::new(64, 64)));
         }
         pool.advance(Duration::from_secs(1));
         assert_eq!(pool.send(31), expected, "{cached}, {has_responded} and {is_overdue}");
