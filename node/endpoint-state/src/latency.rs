@@ -272,6 +272,10 @@ impl LatencyModel {
         Some((f64::from(ahead) + 1.0) * seconds(self.batch_slot_interval_us.load(Relaxed)))
     }
 
+    pub fn knows_batch_slots(&self) -> bool {
+        self.batch_slots.load(Relaxed) > 0
+    }
+
     /// The speed by which to price the next request. While a probe is due, it is the pool's best.
     pub fn priced_speed(&self, pool: &PoolLatency) -> RelativeSpeed {
         let probe_request = self.probe_request.load(Relaxed);

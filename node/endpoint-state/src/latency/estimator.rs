@@ -8,6 +8,7 @@
 //! | slowdown factor, TPOT | `SpeedSamples` | quantiles of a sliding window, against the median engine's |
 //! | output length | `SlidingWindow` | median |
 //! | batch slots | `BatchSlotEstimator` | median of the requests that run while others wait |
+//! | proven batch | `ProvenBatch` | slew-rate-limited peak of the running requests |
 //! | decode slowdown | `DecodeSlowdown` | EWMA of the prefill utilization |
 //! | arrival rate | `ArrivalRate` | winsorized mean over a sliding window |
 //!
@@ -31,10 +32,10 @@ use std::{
 };
 
 use self::{
-    batch_slots::BatchSlotEstimator,
+    batch_slots::{BatchSlotEstimator, ProvenBatch},
     rates::{ArrivalRate, DecodeSlowdown},
     speed::SpeedSamples,
-    ttft_fit::{PRIOR_TPOT_S, Timing, TtftFit},
+    ttft_fit::{Timing, TtftFit},
     window::SlidingWindow,
 };
 use super::{BatchSlots, Observations, PoolLatency, QUEUEING_FACTOR, RelativeSpeed};
@@ -82,6 +83,7 @@ pub struct LatencyEstimator {
     engines: BTreeMap<u32, EngineHistory>,
     /// All requests so far.
     requests: u64,
+    proven_batch: ProvenBatch,
     arrivals: ArrivalRate,
     decode: DecodeSlowdown,
     updated_at: Option<Instant>,
@@ -111,7 +113,7 @@ impl LatencyEstimator {
         let elapsed = now.saturating_duration_since(self.updated_at.replace(now).unwrap_or(now));
         let mut previous = std::mem::take(&mut self.engines);
         let (requests_before, mut has_samples) = (self.requests, false);
-        let (mut ready, mut prefilling) = (0.0_f64, 0.0);
+        let (mut ready, mut prefilling, mut running_max) = (0.0_f64, 0.0, None);
         for endpoint in endpoints {
             let known =
                 previous.remove(&endpoint.slot).filter(|it| it.state.is_same(endpoint.state));
@@ -121,6 +123,7 @@ impl LatencyEstimator {
             engine.update_batch_slots(endpoint.sample, backlog_s, &self.pool, now);
             has_samples |= self.observe(&mut engine, endpoint.sample, now);
             self.engines.insert(endpoint.slot, engine);
+            running_max = running_max.max(endpoint.sample.and_then(|it| it.load.running_requests));
             ready += f64::from(endpoint.ready);
             prefilling += f64::from(endpoint.ready && backlog_s > 0.0);
         }
@@ -128,6 +131,9 @@ impl LatencyEstimator {
             self.set_speeds();
         }
         self.allow_probes(now);
+        if let Some(running) = running_max {
+            self.pool.proven_batch = self.proven_batch.update(running, elapsed);
+        }
         let (ready, new_requests) = (ready.max(1.0), self.requests.wrapping_sub(requests_before));
         self.pool.decode_slowdown = self.decode.update(prefilling / ready, elapsed);
         self.pool.arrival_rate = self.arrivals.update(new_requests, now) / ready;
@@ -192,7 +198,8 @@ impl LatencyEstimator {
 
     fn set_speeds(&mut self) {
         let samples: Vec<_> = self.engines.values().map(|engine| &engine.samples).collect();
-        let speeds = speed::compare(&samples, &self.fit);
+        let (speeds, tpot_s) = speed::compare(&samples, &self.fit);
+        self.pool.tpot_s = tpot_s.unwrap_or(PoolLatency::PRIOR.tpot_s);
         self.pool.slowdown_factor_min =
             speeds.iter().map(|it| it.slowdown_factor).fold(1.0, f64::min);
         for (engine, speed) in self.engines.values_mut().zip(speeds) {
@@ -247,7 +254,7 @@ impl EngineHistory {
             self.batch_slots.observe_scrape(scrape);
         }
         latency.set_batch_slots(self.batch_slots.estimate(now).map(|count| {
-            let response_s = pool.output_tokens * self.samples.tpot_s().unwrap_or(PRIOR_TPOT_S);
+            let response_s = pool.output_tokens * self.samples.tpot_s().unwrap_or(pool.tpot_s);
             BatchSlots { count, interval_s: response_s / f64::from(count) }
         }));
     }

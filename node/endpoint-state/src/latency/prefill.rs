@@ -15,6 +15,10 @@ pub struct PoolLatency {
     pub slowdown_factor_min: f64,
     /// The median length of a response.
     pub output_tokens: f64,
+    /// The TPOT of the median engine.
+    pub tpot_s: f64,
+    /// The requests that an engine can be expected to run at once. Its limit may be higher.
+    pub proven_batch: f64,
     /// The factor by which prefill stretches decode: 1 / (1 − prefill utilization).
     pub decode_slowdown: f64,
     /// The mean number of requests per second and endpoint.
@@ -29,9 +33,20 @@ impl PoolLatency {
         per_attention_s: 0.0,
         slowdown_factor_min: 1.0,
         output_tokens: 250.0,
+        tpot_s: 0.02,
+        proven_batch: 8.0,
         decode_slowdown: 1.0,
         arrival_rate: 0.0,
     };
+
+    /// The expected wait for a batch slot behind `requests`, at an engine whose limit is not known.
+    ///
+    /// If every scale of the limit is equally likely, it is at least `n` with the probability
+    /// `proven_batch / n`. A request that finds the batch full waits for about one response.
+    pub fn unproven_batch_wait_s(&self, requests: u32) -> f64 {
+        let risk = 1.0 - self.proven_batch / (f64::from(requests) + 1.0);
+        risk.max(0.0) * self.output_tokens * self.tpot_s
+    }
 
     /// The seconds that a typical engine of the pool takes for `work`.
     pub fn prefill_s(&self, work: PrefillWork) -> f64 {

@@ -19,7 +19,9 @@
 //! - *busy*: a cache miss takes time away from decode, and costs more the busier the pool is.
 //! - *delay*: `λ·S·(W + S/2)` is the work that a job adds to the queue, integrated until the job is
 //!   done, times the arrival rate: the delay that it imposes on later arrivals in an M/G/1 queue.
-//!   `N` covers the requests that share an oversized batch, however little KV cache they use.
+//!   `N` covers the requests that share an oversized batch, however little KV cache they use. While
+//!   an engine's batch slots are unknown, the expected wait for one, at most 1 s, is added to this
+//!   term and to `S`.
 //! - *full*: each decode step reads the whole KV cache, and a full cache preempts requests.
 //! - *eviction*: the contexts that it displaces must be prefilled again; see `eviction.rs`.
 //!
@@ -168,9 +170,17 @@ impl RequestCost {
         let slot_wait_s = (slot_wait_s.unwrap_or(0.0) - backlog_s).max(0.0);
         let work_s = pool.prefill_s(work);
         let prefill_s = speed.slowdown_factor * work_s;
-        let service_s = slot_wait_s + prefill_s;
+        // Without scrapes, no batch size could ever be proven.
+        let is_scraped = load.is_some_and(|load| load.running_requests().is_some());
+        let risk_s = if is_scraped && !latency.knows_batch_slots() {
+            pool.unproven_batch_wait_s(requests).min(QUEUE_AGE_MAX_S)
+        } else {
+            0.0
+        };
+        let service_s = slot_wait_s + risk_s + prefill_s;
         let arrivals_s = pool.arrival_rate * service_s * (backlog_s + service_s / 2.0);
         let batch_s = pool.decode_slowdown * OVERSIZED_BATCH_S * among.excess(requests);
+
         let kv_usage = load.and_then(|load| latency.kv_usage(load));
         let kv_usage = kv_usage.unwrap_or_else(|| among.assumed_kv_usage(member, context));
         let unknown_load_s = if load.is_none() && among.any_is_known {
@@ -185,7 +195,7 @@ impl RequestCost {
             decode_s: pool.output_tokens * speed.extra_tpot_s,
             // The pool loses the same work on any engine, so there is no slowdown factor.
             decode_slowdown_s: (pool.decode_slowdown - 1.0) * work_s,
-            delay_s: arrivals_s + queueing.elapsed_s.min(QUEUE_AGE_MAX_S) + batch_s,
+            delay_s: arrivals_s + queueing.elapsed_s.min(QUEUE_AGE_MAX_S) + batch_s + risk_s,
             kv_pressure_s: FULL_CACHE_S * kv_usage,
             eviction_s: 0.0,
             unknown_load_s,

@@ -24,6 +24,8 @@
 //!
 //! The third term keeps a returning conversation from fleeing a queue. Its prefill elsewhere would
 //! stall `N` responses, whose contexts then stay in the KV cache for longer, and cause more queues.
+//! It does not apply while the earlier turn is running: such requests are a burst with one prefix,
+//! which must spread, and whose own number would raise `N`.
 
 use crate::endpoints::{PoolLatency, PrefillWork, WorkingSet, WorkingSetModel};
 

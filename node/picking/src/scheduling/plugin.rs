@@ -54,6 +54,9 @@ pub struct PickContext<'a> {
     pub working_sets: WorkingSetModel,
     /// Whether the prompt would start a lease of its own in a working set, rather than continue one.
     pub is_new_conversation: bool,
+    /// Whether the prompt continues one whose response is still running, as in a burst of requests
+    /// with one prefix.
+    pub is_concurrent: bool,
 }
 
 /// The predicted prefix cache hit of the request's prompt at each endpoint.
@@ -167,6 +170,7 @@ impl<'a> PickContext<'a> {
             latency: PoolLatency::PRIOR,
             working_sets: WorkingSetModel::PRIOR,
             is_new_conversation: false,
+            is_concurrent: false,
         }
     }
 
@@ -210,7 +214,7 @@ impl<'a> PickContext<'a> {
         let eviction = Eviction {
             work,
             new_conversation: self.is_new_conversation.then_some(self.prompt_tokens),
-            running_requests: among.mean(),
+            running_requests: if self.is_concurrent { 0.0 } else { among.mean() },
         };
         let mut cost = RequestCost {
             eviction_s: eviction.cost_s(

@@ -297,6 +297,20 @@ fn no_batch_fills_up_beside_an_idle_engine() {
 }
 
 #[test]
+fn a_burst_spreads_before_it_makes_a_batch_far_larger_than_any_seen() {
+    for (largest, expected) in [(7, 1), (30, 0)] {
+        let mut pool = SimulatedPool::of(&[1, 1]);
+        pool.world = PickFixture::of(&[engine(largest, 0).with_match(150), engine(6, 0)]);
+        for running in [largest, 14] {
+            let scrape = Sample::new(engine_load(running, 0), pool.world.now);
+            pool.world.view.members[0].sample = Some(Arc::new(scrape));
+            pool.advance(Duration::from_millis(500));
+        }
+        assert_eq!(pool.send(150), expected, "after a batch of {largest}");
+    }
+}
+
+#[test]
 fn a_scraped_queue_counts_even_if_no_prefill_is_pending() {
     assert_eq!(pick_between(engine(16, 16), engine(15, 0), |_| {}), 1);
 }

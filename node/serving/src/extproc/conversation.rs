@@ -53,6 +53,11 @@ impl Conversation {
         self.earlier.is_none()
     }
 
+    /// Whether the response to the previous turn is still running.
+    pub(super) fn is_concurrent(&self) -> bool {
+        self.earlier.is_some_and(|(_, turn)| turn.idle_for.is_zero())
+    }
+
     /// The lease for a request that goes to `picked`, after it has `waited` in the picker.
     pub(super) fn lease(
         &self,

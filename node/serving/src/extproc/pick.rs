@@ -236,6 +236,7 @@ impl<'a> PickSteps<'a> {
             latency: service.latency.load(),
             working_sets,
             is_new_conversation: conversation.as_ref().is_some_and(Conversation::is_new),
+            is_concurrent: conversation.as_ref().is_some_and(Conversation::is_concurrent),
             ..*context
         };
         Self { request, service, view, lookup, context, candidates, conversation, waited }

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use super::window::SlidingWindow;
-use crate::load::Sample;
+use crate::{latency::PoolLatency, load::Sample};
 
 /// The estimate expires after this long without a queue. The limit may have been the KV cache,
 /// which allows a varying number of requests.
@@ -19,6 +19,27 @@ const BACKLOG_LAG: Duration = Duration::from_millis(200);
 /// Requests that arrive during a step are shown as waiting. So a queue counts once the waiting
 /// requests of consecutive scrapes add up to this number, and to a quarter of the running ones.
 const WAITING_MIN: u32 = 3;
+
+/// The share by which the proven batch may grow in a second. A burst fills a batch faster, and the
+/// requests that it has running say nothing about the next one.
+const PROVEN_GROWTH: f64 = 0.1;
+
+/// The share by which it shrinks in a second, since engines may be replaced.
+const PROVEN_DECAY: f64 = 0.002;
+
+/// The largest batch that a pool's engines have run for some time: a lower limit of their slots.
+#[derive(Debug, Default)]
+pub(super) struct ProvenBatch(Option<f64>);
+
+impl ProvenBatch {
+    /// Adds the most `running` requests of any engine, `elapsed` after the last update.
+    pub(super) fn update(&mut self, running: u32, elapsed: Duration) -> f64 {
+        let (running, elapsed_s) = (f64::from(running), elapsed.as_secs_f64().min(1.0));
+        let before = self.0.unwrap_or(running);
+        let range = [-PROVEN_DECAY, PROVEN_GROWTH].map(|rate| before * (1.0 + rate * elapsed_s));
+        *self.0.insert(running.clamp(range[0], range[1]).max(PoolLatency::PRIOR.proven_batch))
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct BatchSlotEstimator {

@@ -76,9 +76,12 @@ impl SpeedSamples {
     }
 }
 
-/// The speed of each of `engines`. One whose TPOT is not known counts as the fastest, so that it
-/// gets the requests that measure it.
-pub(super) fn compare(engines: &[&SpeedSamples], fit: &TtftFit) -> Vec<RelativeSpeed> {
+/// The speed of each of `engines`, and the TPOT of the median one. An engine whose TPOT is not known
+/// counts as the fastest, so that it gets the requests that measure it.
+pub(super) fn compare(
+    engines: &[&SpeedSamples],
+    fit: &TtftFit,
+) -> (Vec<RelativeSpeed>, Option<f64>) {
     let ratio = |it: &Timing| (it.time_s + STEP_S) / (fit.predicted_s(it) + STEP_S);
     let prefill = Comparison::of(engines.iter().map(|it| it.prefills.quantiles_of(ratio)));
     let measured = Comparison::of(engines.iter().map(|it| it.tpot_s.quantiles()));
@@ -89,12 +92,14 @@ pub(super) fn compare(engines: &[&SpeedSamples], fit: &TtftFit) -> Vec<RelativeS
         Some(1.0_f64.clamp(a.min(b), a.max(b)))
     };
     let fastest = (0..engines.len()).filter_map(decode_factor).fold(f64::INFINITY, f64::min);
-    let tpot_s = measured.reference.map_or(0.0, |reference| reference.median);
+    let tpot_s = measured.reference.map(|reference| reference.median);
     let speed = |engine| RelativeSpeed {
         slowdown_factor: prefill.factor(engine).unwrap_or(1.0),
-        extra_tpot_s: decode_factor(engine).map_or(0.0, |factor| tpot_s * (factor - fastest)),
+        extra_tpot_s: decode_factor(engine)
+            .zip(tpot_s)
+            .map_or(0.0, |(factor, tpot_s)| tpot_s * (factor - fastest)),
     };
-    (0..engines.len()).map(speed).collect()
+    ((0..engines.len()).map(speed).collect(), tpot_s)
 }
 
 /// One measure of all engines.

@@ -26,16 +26,13 @@ const FEATURES: usize = 4;
 
 type Features = [f64; FEATURES];
 
-/// The TPOT before any response is observed.
-pub(super) const PRIOR_TPOT_S: f64 = 0.02;
-
 /// The first state. An attention cost of zero has no logarithm; this one equals the linear term at
 /// 400,000 tokens.
 const PRIOR: Features = [
     PoolLatency::PRIOR.per_prompt_s,
     PoolLatency::PRIOR.per_token_s,
     PoolLatency::PRIOR.per_token_s / 200.0,
-    PRIOR_TPOT_S,
+    PoolLatency::PRIOR.tpot_s,
 ];
 
 /// No coefficient leaves its prior by more than this factor.
