@@ -59,7 +59,7 @@ const COVERING_SCOPES: [Scope; 3] = [Scope::Class, Scope::Client, Scope::Model];
 pub struct Attempt {
     pub signature: Signature,
     pub sent_at: Instant,
-    /// Whether no other endpoint has more of the prompt cached, and this one has some.
+    /// Whether the endpoint has the longest cached prefix of the prompt, or has served its session.
     pub has_affinity: bool,
 }
 

@@ -90,7 +90,7 @@ pub struct LatencyModel {
     /// The bits of an `f32`; 0 if the factor is unknown.
     slowdown_factor: AtomicU32,
     extra_tpot_us: AtomicU64,
-    /// A probe is due while the endpoint's requests are one less than this.
+    /// The number of the endpoint's request that is to be a probe; 0 if it was never probed.
     probe_request: AtomicU64,
     /// The fields of a [`BatchSlots`]; 0 slots if it is unknown.
     batch_slots: AtomicU32,
@@ -418,8 +418,20 @@ impl LatencyModel {
 
     /// Records that a response is due `wait_s` after `now`.
     fn expect_response(&self, wait_s: f64, now: Instant) {
-        let due_us = self.since_epoch_us(now) + signed_micros(wait_s).cast_unsigned();
-        let _unless_set = self.response_due_us.compare_exchange(0, due_us + 1, Relaxed, Relaxed);
+        let due_us = self.due_us(wait_s, now);
+        let _unless_set = self.response_due_us.compare_exchange(0, due_us, Relaxed, Relaxed);
+    }
+
+    /// Undoes [`Self::expect_response`] with the same arguments. Otherwise one cancelled or rejected
+    /// request would make an idle engine look ever more overdue.
+    fn stop_expecting_response(&self, wait_s: f64, sent_at: Instant) {
+        let due_us = self.due_us(wait_s, sent_at);
+        let _unless_replaced = self.response_due_us.compare_exchange(due_us, 0, Relaxed, Relaxed);
+    }
+
+    /// The value of `response_due_us` for a response that is due `wait_s` after `sent_at`.
+    fn due_us(&self, wait_s: f64, sent_at: Instant) -> u64 {
+        self.since_epoch_us(sent_at) + signed_micros(wait_s).cast_unsigned() + 1
     }
 
     fn record_sign_of_life(&self, now: Instant) {

@@ -34,7 +34,7 @@ const EXPIRY: Duration = Duration::from_mins(1);
 /// The significance level, e⁻¹⁰ as in outlier detection. A wrong proof moves conversations.
 const P_MAX: f64 = 4.5e-5;
 
-/// The level for a missing model, which the text of a prompt cannot cause.
+/// The level for 404. It is less strict, because a 404 rarely depends on the prompt.
 const MISSING_MODEL_P_MAX: f64 = 0.01;
 
 /// How a request failed.
@@ -42,7 +42,7 @@ const MISSING_MODEL_P_MAX: f64 = 0.01;
 pub enum Cause {
     /// A 5xx, or an error in the stream.
     Error,
-    /// A 4xx that has no cause of its own.
+    /// A 4xx other than 404 and 429.
     Rejected,
     /// 404, which is how engines say that they lack a model.
     NotFound,
@@ -226,7 +226,7 @@ impl ScopedBreaker {
             let served = &mut self.comparison(signature).served_elsewhere;
             *served = served.saturating_add(1);
             self.excused_until = now;
-            // The prompt is not at fault, so its next failure here is news.
+            // The prompt is not at fault, so its next failure here counts although it repeats.
             if self.scope == Scope::Class && self.is_repeated_by(signature) {
                 self.source = None;
             }
@@ -281,7 +281,8 @@ impl ScopedBreaker {
         is_lasting || (self.scope.is_wide() && self.diverts(false, now))
     }
 
-    /// Orders breakers for eviction, so that a flood of failing prompts displaces only its like.
+    /// Orders breakers for eviction, so that a flood of failing prompts evicts no wider breaker
+    /// that is open.
     pub(super) fn importance(&self) -> (bool, bool, Instant) {
         (self.is_proven, self.scope != Scope::Prompt && self.is_open(), self.failed_at)
     }

@@ -13,8 +13,9 @@
 //! | arrival rate | `ArrivalRate` | winsorized mean over a sliding window |
 //!
 //! A *sample* is all that an endpoint has recorded between two updates, so whatever arrives
-//! together, as after a pause of the picker, counts once. No sample moves a settled estimate by more
-//! than a tenth, and a minute of traffic corrects any estimate.
+//! together, as after a pause of the picker, counts once. The property tests check that one sample
+//! moves a settled estimate by a tenth at most, and that a minute with a request per engine and second
+//! corrects it to within a fifth. The proven batch is an exception: it takes minutes to shrink.
 //!
 //! An engine that seems slow gets few requests, and could not show that it has recovered. So it is
 //! *probed*: now and then it is priced like the fastest engine, until it gets one request.

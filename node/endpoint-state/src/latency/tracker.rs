@@ -53,6 +53,8 @@ pub struct RequestTracker {
     decode: Arc<EndpointState>,
     estimate: PrefillEstimate,
     sent_at: Instant,
+    /// The time after `sent_at` at which the response is overdue.
+    due_s: f64,
     /// The prompt's tokens, times the request's sampling weight.
     kv_tokens: u32,
     phase: Phase,
@@ -100,8 +102,9 @@ impl RequestTracker {
             prefill.latency.exclude_period(sent_at);
         }
         let decode_s = if shows_first_token { 0.0 } else { UNOBSERVED_DECODE_S };
+        let due_s = estimate.wait_s + estimate.prefill_s + decode_s;
         for stage in [prefill, decode] {
-            stage.latency.expect_response(estimate.wait_s + estimate.prefill_s + decode_s, sent_at);
+            stage.latency.expect_response(due_s, sent_at);
         }
         let prefill_clock_us =
             (!shows_first_token).then(|| decode.latency.prefill_clock_us(sent_at));
@@ -113,6 +116,7 @@ impl RequestTracker {
             decode,
             estimate,
             sent_at,
+            due_s,
             kv_tokens,
             phase,
             first_chunk_tokens: 0,
@@ -262,6 +266,9 @@ impl Drop for RequestTracker {
                 self.prefill.latency.unobserved_prefill_ended(remaining_s, now);
             }
             Phase::Decode(_) => {}
+        }
+        for stage in [&self.prefill, &self.decode] {
+            stage.latency.stop_expecting_response(self.due_s, self.sent_at);
         }
         self.decode.latency.remove_kv_tokens(self.kv_tokens);
     }

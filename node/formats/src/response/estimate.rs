@@ -14,8 +14,10 @@
 /// Estimates are kept in fixed point, with this many units per token.
 const TOKEN: u64 = 1024;
 
-/// Longer events are not taken for a single token, nor are any if the mean is above the second.
+/// An event with a larger estimate is not taken for a single token.
 const SINGLE_TOKEN_MAX: u64 = 6 * TOKEN;
+
+/// No event is taken for a single token while the mean estimate of the stream's events is larger.
 const SINGLE_TOKEN_MEAN_MAX: u64 = 2 * TOKEN;
 
 /// The leading bytes by which an event's text is compared with the previous event's.

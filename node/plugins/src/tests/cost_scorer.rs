@@ -326,9 +326,9 @@ fn an_engine_with_stale_metrics_keeps_its_conversations_while_it_responds() {
         if has_responded {
             pool.respond(0, TTFT, Duration::ZERO);
         }
-        if is_overdue {
-            drop(pool.start(0, PrefillWork::new(64, 64)));
-        }
+        // A request that its client has cancelled is not overdue.
+        drop(pool.start(0, PrefillWork::new(64, 64)));
+        let _waiting = is_overdue.then(|| pool.start(0, PrefillWork::new(64, 64)));
         pool.advance(Duration::from_secs(1));
         assert_eq!(pool.send(31), expected, "{cached}, {has_responded} and {is_overdue}");
     }

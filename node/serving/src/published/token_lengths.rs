@@ -44,8 +44,8 @@ const OBSERVED_BYTES_MIN: u64 = 1024;
 /// The prior, in tokens per byte.
 const PRIOR_RATE: f64 = 0.25;
 
-/// A response counts as having at most this many times the predicted tokens. One with too few
-/// needs no limit, since it cannot have fewer than none.
+/// A response counts as having at most this many times the predicted tokens. No lower limit is
+/// needed, since an error in that direction is at most the prediction itself.
 const SURPRISE_MAX: f64 = 2.0;
 
 /// Rates are republished when one has changed by this fraction.

@@ -1,8 +1,8 @@
 //! Estimates how many requests an engine runs at once.
 //!
 //! No engine exports that limit. Its sign is a queue while the number of running requests stays
-//! the same. Requests also queue while others are prefilled, so only the scrapes count that no
-//! prefill backlog explains.
+//! the same. Requests also queue while others are prefilled, so a queue counts only if no
+//! prefill backlog explains it.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A sliding window with order statistics: the robust estimator behind every learned scalar.
+//! A sliding window with order statistics: a robust estimator of speeds, lengths and batch slots.
 //!
 //! One sample of any value moves a quantile by one rank at most, and a sample that has left the
 //! window has no influence at all.
