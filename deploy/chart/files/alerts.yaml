@@ -37,7 +37,7 @@
   for: 5m
   labels: {severity: warning}
   annotations:
-    summary: Model servers cannot be scraped, so their loads are unknown and they are picked last
+    summary: Model servers cannot be scraped, so their loads are unknown and they are picked less often
     remedy: >-
       `eppctl status` lists the endpoints without a load. Check that their /metrics responds, and that no
       NetworkPolicy blocks the picker.

@@ -219,7 +219,7 @@ flags! {
         /// Time between two scrapes of a model server; a value below 50ms counts as 50ms
         "refresh-metrics-interval" => refresh_metrics_interval: Duration, DURATION = "500ms";
         /// Age at which a model server's load is stale and counts as unknown; such a server is
-        /// picked last. If not given, at least three times --refresh-metrics-interval
+        /// picked less often. If not given, at least three times --refresh-metrics-interval
         "metrics-staleness-threshold" => metrics_staleness_threshold: Duration, DURATION = "2s";
         /// (legacy flag) Port of the model servers' metrics; 0: the endpoint's own
         "model-server-metrics-port" => model_server_metrics_port: u16, PORT = "0";

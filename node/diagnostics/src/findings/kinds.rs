@@ -170,7 +170,7 @@ kinds! {
     }
     LOADS_UNKNOWN = "loads-unknown" {
         symptom: "the load of some endpoints is unknown",
-        effect: "they are picked last",
+        effect: "they are picked less often",
         fix: "curl http://ENDPOINT/metrics; SGLang needs --enable-metrics to export its load, \
               TensorRT-LLM enable_iter_perf_stats: true",
     }

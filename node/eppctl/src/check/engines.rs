@@ -59,7 +59,7 @@ pub(super) fn check(pods: &[&ApiObject], findings: &mut Findings) {
         };
         if let Some(pod) = pods.iter().find(lacks_metrics) {
             let what = format!(
-                "{} runs {name} without {setting}, so its load is unknown and it is picked last",
+                "{} runs {name} without {setting}, so its load is unknown and it is picked less often",
                 pod.name()
             );
             findings.warning(what, fix);

@@ -89,13 +89,13 @@ async fn engines_without_load_metrics_are_reported_with_the_fix() {
         })
         .await
     };
-    let sglang = "warning vllm-0 runs SGLang without --enable-metrics, so its load is unknown and it is picked last; \
+    let sglang = "warning vllm-0 runs SGLang without --enable-metrics, so its load is unknown and it is picked less often; \
                   add --enable-metrics to its command";
     assert_eq!(problems(None, &["python3 -m sglang.launch_server --port 8000"]).await, [sglang]);
     assert_eq!(problems(Some("sglang"), &["--port=8000"]).await, [sglang]);
     assert_eq!(problems(Some("sglang"), &["--port=8000", "--enable-metrics"]).await, [""; 0]);
     let tensorrt = "warning vllm-0 runs TensorRT-LLM without enable_iter_perf_stats, so its load is unknown and it is \
-                    picked last; write enable_iter_perf_stats: true into a file, and name it with --config";
+                    picked less often; write enable_iter_perf_stats: true into a file, and name it with --config";
     assert_eq!(problems(None, &["trtllm-serve", "llama"]).await, [tensorrt]);
     assert_eq!(problems(None, &["trtllm-serve", "llama", "--config=/a.yaml"]).await, [""; 0]);
 }
