@@ -84,6 +84,8 @@ pub struct LatencyEstimator {
     engines: BTreeMap<u32, EngineHistory>,
     /// All requests so far.
     requests: u64,
+    /// The running requests of the busiest engine at the last update.
+    running_max: u32,
     proven_batch: ProvenBatch,
     arrivals: ArrivalRate,
     decode: DecodeSlowdown,
@@ -121,7 +123,13 @@ impl LatencyEstimator {
             let mut engine =
                 known.unwrap_or_else(|| EngineHistory::new(endpoint.state, self.requests, now));
             let backlog_s = endpoint.state.latency.backlog_s(&self.pool, now);
-            engine.update_batch_slots(endpoint.sample, backlog_s, &self.pool, now);
+            engine.update_batch_slots(
+                endpoint.sample,
+                backlog_s,
+                self.running_max,
+                &self.pool,
+                now,
+            );
             has_samples |= self.observe(&mut engine, endpoint.sample, now);
             self.engines.insert(endpoint.slot, engine);
             running_max = running_max.max(endpoint.sample.and_then(|it| it.load.running_requests));
@@ -133,6 +141,7 @@ impl LatencyEstimator {
         }
         self.allow_probes(now);
         if let Some(running) = running_max {
+            self.running_max = running;
             self.pool.proven_batch = self.proven_batch.update(running, elapsed);
         }
         let (ready, new_requests) = (ready.max(1.0), self.requests.wrapping_sub(requests_before));
@@ -244,6 +253,7 @@ impl EngineHistory {
         &mut self,
         scrape: Option<&Sample>,
         backlog_s: f64,
+        running_max: u32,
         pool: &PoolLatency,
         now: Instant,
     ) {
@@ -254,7 +264,7 @@ impl EngineHistory {
         if let Some(scrape) = scrape {
             self.batch_slots.observe_scrape(scrape);
         }
-        latency.set_batch_slots(self.batch_slots.estimate(now).map(|count| {
+        latency.set_batch_slots(self.batch_slots.estimate(running_max, now).map(|count| {
             let response_s = pool.output_tokens * self.samples.tpot_s().unwrap_or(pool.tpot_s);
             BatchSlots { count, interval_s: response_s / f64::from(count) }
         }));

@@ -13,6 +13,10 @@ use crate::{latency::PoolLatency, load::Sample};
 /// which allows a varying number of requests.
 const EXPIRY: Duration = Duration::from_mins(1);
 
+/// An estimate that is too low keeps away the request that would refute it. So after this long
+/// without a queue, one more request is allowed while another engine runs as many.
+const PROBE_AFTER: Duration = Duration::from_secs(2);
+
 /// A backlog explains the queue in a scrape for this long. It covers the time between two updates.
 const BACKLOG_LAG: Duration = Duration::from_millis(200);
 
@@ -88,14 +92,16 @@ impl BatchSlotEstimator {
         }
     }
 
-    /// The number of batch slots. What one scrape suggests holds only until the next.
-    pub(super) fn estimate(&self, now: Instant) -> Option<u32> {
+    /// The number of batch slots, in a pool whose busiest engine runs `running_max` requests. What
+    /// one scrape suggests holds only until the next.
+    pub(super) fn estimate(&self, running_max: u32, now: Instant) -> Option<u32> {
         if !self.has_queued_within(EXPIRY, now) {
             return None;
         }
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it was a u32")]
         let learned = self.counts.median().map(|count| count as u32);
-        learned.or(self.has_queue().then_some(self.running))
+        let slots = learned.or(self.has_queue().then_some(self.running))?;
+        Some(slots + u32::from(running_max > slots && !self.has_queued_within(PROBE_AFTER, now)))
     }
 
     /// Whether requests have waited for a batch slot in the `time` before `now`.
@@ -117,6 +123,11 @@ mod tests {
 
     /// The estimate after scrapes that show these running and waiting requests.
     fn estimate(scrapes: &[(u32, u32)], has_backlog: bool) -> Option<u32> {
+        estimate_beside(0, scrapes, has_backlog)
+    }
+
+    /// The same, beside an engine that runs `running_max` requests.
+    fn estimate_beside(running_max: u32, scrapes: &[(u32, u32)], has_backlog: bool) -> Option<u32> {
         let (mut estimator, mut now) =
             (BatchSlotEstimator::default(), convoy_runtime::clock::now());
         for &(running, waiting) in scrapes {
@@ -130,7 +141,7 @@ mod tests {
             estimator.observe_scrape(&sample);
             estimator.observe_scrape(&sample);
         }
-        estimator.estimate(now)
+        estimator.estimate(running_max, now)
     }
 
     #[test]
@@ -145,6 +156,12 @@ mod tests {
         assert_eq!(estimate(&[(4, 1), (5, 1), (6, 1)], false), None);
         assert_eq!(estimate(&[(1, 9), (10, 0)], false), None);
         assert_eq!(estimate(&[(4, 9); 5], true), None);
+    }
+
+    #[test]
+    fn a_limit_from_a_warm_up_is_probed_while_other_engines_run_more() {
+        let history = [[(1, 1); 6], [(1, 0); 6]].concat();
+        assert_eq!([1, 4].map(|max| estimate_beside(max, &history, false)), [Some(1), Some(2)]);
     }
 
     #[test]
