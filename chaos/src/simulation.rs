@@ -71,10 +71,7 @@ pub use self::{
     scenario::{ROUTING_SEEDS, has_mistakes},
     world::Violation,
 };
-use crate::{
-    invariants::{self, Limits},
-    routing_benchmark::oddities,
-};
+use crate::invariants::{self, Limits};
 
 const REPLICAS_MAX: usize = 5;
 
@@ -121,9 +118,6 @@ impl SimulationOutcome {
 
 /// Runs the simulation of `seed`, optionally with an injected bug.
 pub fn run(seed: u64, bug: Option<InjectedBug>) -> io::Result<SimulationOutcome> {
-    if bug.map_or(ROUTING_SEEDS.contains(&seed), InjectedBug::is_in_routing) {
-        return oddities::run(seed, bug);
-    }
     clock::simulate(|| tokio::time::Instant::now().into_std());
     // Thread-local random state can only be seeded on a new thread.
     let running = thread::Builder::new().name(format!("seed-{seed}")).spawn(move || {

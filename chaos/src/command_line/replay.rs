@@ -8,7 +8,10 @@ use convoy_epp::logging::{self, Encoder, LogSettings, TimeEncoding};
 use tracing::Level;
 
 use super::{Outcome, describe, print, warn};
-use crate::simulation::{self, InjectedBug, SimulationOutcome, Violation};
+use crate::{
+    routing_benchmark::oddities,
+    simulation::{self, InjectedBug, ROUTING_SEEDS, SimulationOutcome, Violation},
+};
 
 static FIRST_PANIC: OnceLock<String> = OnceLock::new();
 
@@ -37,7 +40,10 @@ pub(super) fn run(args: &Args) -> Outcome {
         FIRST_PANIC.get_or_init(|| panic.to_string());
         previous_hook(panic);
     }));
-    let mut outcome = simulation::run(args.seed, args.inject).map_err(describe)?;
+    let is_routing =
+        args.inject.map_or(ROUTING_SEEDS.contains(&args.seed), InjectedBug::is_in_routing);
+    let run = if is_routing { oddities::run } else { simulation::run };
+    let mut outcome = run(args.seed, args.inject).map_err(describe)?;
     drop(log);
 
     if let Some(detail) = FIRST_PANIC.get().cloned() {

@@ -86,7 +86,7 @@ impl InjectedBug {
     ];
 
     /// Whether the bug can only show in a run that tests routing.
-    pub(super) fn is_in_routing(self) -> bool {
+    pub(crate) fn is_in_routing(self) -> bool {
         matches!(self, Self::IgnoredLoads | Self::HiddenFailures | Self::EjectionByStatus)
     }
 

@@ -336,7 +336,7 @@ impl ClusterSimulation {
     }
 
     /// How long the picked endpoint has been unreachable. Zero if the replica had no alternative
-    /// with a known load, or if flow control is on.
+    /// with a known load, if it has seen the endpoint respond, or if flow control is on.
     fn unreachable_for(&self, index: usize, outcome: &ReplyOutcome) -> Duration {
         let (ReplyOutcome::Picked(picked), Some(running)) =
             (outcome, &self.replicas[index].running)
@@ -357,7 +357,12 @@ impl ClusterSimulation {
         let unreachable_for = self.unreachable.get(picked).map_or(Duration::ZERO, Instant::elapsed);
         // With flow control, the picked endpoint may be the only one with capacity.
         let is_free_to_choose = knows_another && self.env.capacity_per_server.is_none();
-        if is_free_to_choose { unreachable_for } else { Duration::ZERO }
+        // The simulated gateway sends responses even for an endpoint that cannot be scraped.
+        let has_responded = view.members.iter().any(|member| {
+            let endpoint = &member.endpoint;
+            endpoint.key.address == *picked && endpoint.state.latency.silence_s(now).is_some()
+        });
+        if is_free_to_choose && !has_responded { unreachable_for } else { Duration::ZERO }
     }
 
     /// Whether the pool clearly has capacity for a request through this replica. With flow control

@@ -86,6 +86,27 @@ impl EndpointState {
     }
 
     pub fn record_success(&self, attempt: &Attempt, now: Instant, jitter: u8) {
+        self.record_output(attempt, |_| true, now, jitter);
+    }
+
+    /// Records a response that broke off while it delivered tokens. Unless this endpoint alone
+    /// is known to do that, its client has cancelled it, and the tokens are a success.
+    pub fn record_partial(&self, attempt: &Attempt, now: Instant, jitter: u8) {
+        let is_incomplete = |breaker: &ScopedBreaker| breaker.cause == Cause::Incomplete;
+        if !self.scoped.any(&attempt.signature, now, |it| is_incomplete(it) && it.is_proven) {
+            self.record_output(attempt, |it| !is_incomplete(it), now, jitter);
+        }
+        self.record_failure(attempt, Cause::Incomplete, now, jitter);
+    }
+
+    /// Records a success, which may close the scoped breakers that `selects`.
+    fn record_output(
+        &self,
+        attempt: &Attempt,
+        selects: impl Fn(&ScopedBreaker) -> bool,
+        now: Instant,
+        jitter: u8,
+    ) {
         let Attempt { signature, sent_at, .. } = attempt;
         self.breaker.record(BreakerEvent::Success, now, jitter);
         for (scope, last) in COVERING_SCOPES.into_iter().zip(&self.scoped.last_served) {
@@ -94,7 +115,7 @@ impl EndpointState {
                 last.store(key, Relaxed);
             }
         }
-        if self.scoped.close(signature, *sent_at, now) {
+        if self.scoped.close(signature, selects, *sent_at, now) {
             self.scoped.outbox.push(Event::Served, signature);
         }
     }
@@ -102,7 +123,10 @@ impl EndpointState {
     pub fn record_failure(&self, attempt: &Attempt, cause: Cause, now: Instant, jitter: u8) {
         let signature = &attempt.signature;
         self.scoped.fail(signature, cause, Some(attempt.sent_at), now, jitter);
-        self.scoped.outbox.push(Event::Failed(cause), signature);
+        // Cancellations are too common to gossip. Peers learn of the ejection that follows a proof.
+        if cause != Cause::Incomplete {
+            self.scoped.outbox.push(Event::Failed(cause), signature);
+        }
         let is_proven = self.scoped.prove(signature, |_| true, now);
         let is_failed_probe =
             !self.breaker.is_closed() && matches!(cause, Cause::Error | Cause::Silent);
@@ -112,10 +136,20 @@ impl EndpointState {
     }
 
     /// Records the outcome of `attempt` at another endpoint, for comparison with this one.
-    pub fn record_elsewhere(&self, attempt: &Attempt, is_served: bool, now: Instant, jitter: u8) {
+    pub fn record_elsewhere(
+        &self,
+        attempt: &Attempt,
+        failure: Option<Cause>,
+        now: Instant,
+        jitter: u8,
+    ) {
         let signature = &attempt.signature;
         let compares = ScopedBreaker::is_comparing;
-        let compare = |breaker: &mut ScopedBreaker| breaker.compare(attempt, is_served, now);
+        let compare = |breaker: &mut ScopedBreaker| {
+            // A response that has begun was served, except in comparison with its like.
+            let is_served = failure.is_none_or(|it| it == Cause::Incomplete && it != breaker.cause);
+            breaker.compare(attempt, is_served, now);
+        };
         // An endpoint that lacks a model is probed too rarely to wait for its next failure.
         let lacks_model = |breaker: &ScopedBreaker| breaker.lacks_model() && !breaker.is_proven;
         if self.scoped.change(signature, now, compares, compare)
@@ -135,7 +169,10 @@ impl EndpointState {
         };
         let table = self.scoped.table.load();
         let failing = table.iter().filter(|it| !it.is_expired(now) && it.cause.is_fault());
-        failing.filter(|it| self.scoped.covers(it)).map(|it| it.failures).fold(attributed, u8::max)
+        failing
+            .filter(|it| !it.is_dormant() && self.scoped.covers(it))
+            .map(|it| it.failures)
+            .fold(attributed, u8::max)
     }
 }
 
@@ -162,7 +199,7 @@ impl ScopedBreakers {
 
     /// Whether a similar request has failed here, so that the outcome of this one matters.
     pub fn watches(&self, signature: &Signature, now: Instant) -> bool {
-        self.any(signature, now, |_| true)
+        self.any(signature, now, |breaker| !breaker.is_dormant())
     }
 
     /// The strongest reason for which more than single conversations avoid the endpoint.
@@ -237,12 +274,18 @@ impl ScopedBreakers {
         self.change(signature, now, is_probed, |breaker| breaker.back_off(now, jitter))
     }
 
-    /// Removes the breakers that a success refutes, and returns whether there were any.
-    fn close(&self, signature: &Signature, sent_at: Instant, now: Instant) -> bool {
+    /// Removes the selected breakers that a success refutes, and returns whether there were any.
+    fn close(
+        &self,
+        signature: &Signature,
+        selects: impl Fn(&ScopedBreaker) -> bool,
+        sent_at: Instant,
+        now: Instant,
+    ) -> bool {
         if !self.is_in_use() {
             return false;
         }
-        let is_refuted = |breaker: &ScopedBreaker| breaker.is_refuted_by(signature, sent_at);
+        let is_refuted = |it: &ScopedBreaker| selects(it) && it.is_refuted_by(signature, sent_at);
         let closes = self.any(signature, now, is_refuted);
         if closes || self.table.load().iter().all(|breaker| breaker.is_expired(now)) {
             self.replace(now, |table| table.retain(|breaker| !is_refuted(breaker)));

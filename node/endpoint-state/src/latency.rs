@@ -276,10 +276,15 @@ impl LatencyModel {
         self.batch_slots.load(Relaxed) > 0
     }
 
+    /// Whether the next request measures anew an engine that seems slow.
+    pub fn is_probe_due(&self) -> bool {
+        let probe_request = self.probe_request.load(Relaxed);
+        probe_request > 0 && probe_request > self.observations.traffic.load(Relaxed).requests
+    }
+
     /// The speed by which to price the next request. While a probe is due, it is the pool's best.
     pub fn priced_speed(&self, pool: &PoolLatency) -> RelativeSpeed {
-        let probe_request = self.probe_request.load(Relaxed);
-        if probe_request > 0 && probe_request > self.observations.traffic.load(Relaxed).requests {
+        if self.is_probe_due() {
             return RelativeSpeed::fastest(pool);
         }
         let extra_tpot_s = seconds(self.extra_tpot_us.load(Relaxed));

@@ -84,7 +84,12 @@ impl StallDetector {
         let elapsed_us = now_us.saturating_sub(self.checked_us.fetch_max(now_us, Relaxed));
         let was_waiting = self.was_waiting.swap(is_waiting, Relaxed);
         if scraped.is_none_or(|scraped| self.scraped.swap(scraped, Relaxed) != scraped) {
+            // A long prefill keeps its allowance: an engine may allocate its KV cache and then be still.
+            let limit_us = self.limit_us.load(Relaxed);
             self.reset();
+            if is_waiting && limit_us > micros(PATIENCE) {
+                self.limit_us.store(limit_us, Relaxed);
+            }
             return false;
         }
         if !(was_waiting && is_waiting) {
@@ -107,7 +112,12 @@ impl EndpointState {
         // If the engine has finished a response that has begun, its client is just reading slowly.
         let in_flight = self.load.local_in_flight();
         let is_engine_idle = load.running_requests == Some(0);
-        let is_waiting = in_flight.prompt_tokens > 0 || (in_flight.requests > 0 && !is_engine_idle);
+        // One request that an idle engine has not scheduled may be waiting for its own images.
+        let is_waiting = if is_engine_idle && load.waiting_requests == Some(0) {
+            in_flight.prompt_tokens > 0 && in_flight.requests > 1
+        } else {
+            in_flight.prompt_tokens > 0 || (in_flight.requests > 0 && !is_engine_idle)
+        };
         if self.stall.check(scraped, is_waiting, now) {
             self.breaker.record(BreakerEvent::Stalled, now, 0);
         }
@@ -150,6 +160,32 @@ mod tests {
             load.kv_used_ratio = load.kv_used_ratio.map(|used| used + 0.001);
         };
         assert_eq!(ejected_after(false, decode), None);
+    }
+
+    #[test]
+    fn a_long_prefill_is_no_hang_although_the_metrics_change_only_at_its_start() {
+        let (state, start) = (EndpointState::default(), convoy_runtime::clock::now());
+        state.load.request_started(1, 100_000);
+        state.stall.expect(Duration::from_secs(30), true);
+        let load = Load { kv_used_ratio: Some(0.5), running_requests: Some(1), ..Load::default() };
+        let stalled_after = (0..60).find(|&second| {
+            state.check_progress(&load, start + Duration::from_secs(second));
+            state.stall.is_stalled()
+        });
+        assert_eq!(stalled_after, Some(35));
+    }
+
+    #[test]
+    fn one_request_that_an_idle_engine_has_not_scheduled_is_no_hang_but_two_are() {
+        for (requests, is_ejected) in [(1, false), (2, true)] {
+            let preprocess = |state: &EndpointState, load: &mut Load| {
+                if state.load.local_in_flight().requests < requests {
+                    state.load.request_started(1, 100);
+                }
+                (load.running_requests, load.waiting_requests) = (Some(0), Some(0));
+            };
+            assert_eq!(ejected_after(true, preprocess).is_some(), is_ejected);
+        }
     }
 
     #[test]

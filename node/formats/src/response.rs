@@ -19,6 +19,7 @@ mod framing;
 mod grpc;
 mod json;
 mod response_id;
+mod skip;
 mod template;
 mod text;
 mod usage;

@@ -192,7 +192,9 @@ impl EndpointHistory {
                 format!("seems to serve another model: it {proven}"),
             )),
             Cause::Rejected => Some((&kinds::ENDPOINT_REJECTS, proven.to_string())),
-            Cause::Error | Cause::Silent => Some((&kinds::ENDPOINTS_FAILING, proven.to_string())),
+            Cause::Error | Cause::Silent | Cause::Incomplete => {
+                Some((&kinds::ENDPOINTS_FAILING, proven.to_string()))
+            }
             Cause::Full | Cause::Abandoned => None,
         }
     }

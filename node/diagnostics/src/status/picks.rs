@@ -91,6 +91,12 @@ fn report(
             format!("a half-open probe of an endpoint that failed recently; {why}"),
         ),
         PickOutcome::Picked(endpoint)
+            if recent.pick.is_speed_probe && candidates.iter().any(|it| it.cost.is_some()) =>
+        {
+            let probe = "a probe of an endpoint that seems slow, priced like the fastest";
+            (Some(*endpoint), None, format!("{probe}; {why}"))
+        }
+        PickOutcome::Picked(endpoint)
             if recent.pick.stats.not_admitted > 0 && candidates.len() == 1 =>
         {
             (Some(*endpoint), None, "admission by working set allowed no other endpoint".to_owned())
@@ -214,7 +220,8 @@ fn why_cheaper(picked: &CandidateReport, next: &CandidateReport) -> Option<Strin
     ];
     let saved_s: f32 = savings.iter().map(|(saved_s, _)| saved_s).sum();
     let (_, reason) = savings.into_iter().max_by(|(a, _), (b, _)| a.total_cmp(b))?;
-    (saved_s > 0.0).then(|| format!("costs {saved_s:.3} s less than {}: {reason}", next.endpoint))
+    let saved = if saved_s < 0.001 { "slightly".to_owned() } else { format!("{saved_s:.3} s") };
+    (saved_s > 0.0).then(|| format!("costs {saved} less than {}: {reason}", next.endpoint))
 }
 
 /// Describes one endpoint by its address, and several by their number.

@@ -19,6 +19,9 @@ use crate::circuit_breaker::{FAILURES_MAX, jittered};
 /// The failures that open a breaker. A single one may be any client's mistake.
 const FAILURES_TO_OPEN: u8 = 2;
 
+/// The consecutive incomplete responses that start a comparison. Clients often cancel a few.
+const INCOMPLETE_TO_DIVERT: u8 = 4;
+
 /// The backoff of a request that has failed, which covers the retries of common clients.
 const RETRY_BACKOFF_S: u8 = 5;
 
@@ -52,12 +55,21 @@ pub enum Cause {
     Silent,
     /// The client gave up without any output, before it was due.
     Abandoned,
+    /// A response began with 200, but broke off early. The client may have cancelled it.
+    Incomplete,
 }
 
 impl Cause {
     /// Replicas exchange causes by position, so the order is fixed.
-    pub const ALL: [Self; 6] =
-        [Self::Error, Self::Rejected, Self::NotFound, Self::Full, Self::Silent, Self::Abandoned];
+    pub const ALL: [Self; 7] = [
+        Self::Error,
+        Self::Rejected,
+        Self::NotFound,
+        Self::Full,
+        Self::Silent,
+        Self::Abandoned,
+        Self::Incomplete,
+    ];
 
     /// The value of the metric label.
     pub fn name(self) -> &'static str {
@@ -68,6 +80,7 @@ impl Cause {
             Self::Full => "full",
             Self::Silent => "silent",
             Self::Abandoned => "abandoned",
+            Self::Incomplete => "incomplete",
         }
     }
 
@@ -76,9 +89,14 @@ impl Cause {
         !matches!(self, Self::Full | Self::Abandoned)
     }
 
-    /// Whether the failure counts in `scope`. Impatience says nothing about other conversations.
+    /// Whether the failure counts in `scope`. Impatience says nothing about other conversations,
+    /// and an incomplete response matters only where it can be compared.
     pub(super) fn reaches(self, scope: Scope) -> bool {
-        self != Self::Abandoned || scope <= Scope::Conversation
+        match self {
+            Self::Abandoned => scope <= Scope::Conversation,
+            Self::Incomplete => scope.is_wide(),
+            _ => true,
+        }
     }
 }
 
@@ -112,6 +130,7 @@ impl fmt::Display for Avoidance {
             Cause::Rejected => "has rejected",
             Cause::NotFound => "has returned 404 for",
             Cause::Full => "was too full for",
+            Cause::Incomplete => "has broken off its responses to",
             Cause::Silent | Cause::Abandoned => "has sent no output in time for",
         };
         let proof = if self.is_proven { ", which other endpoints serve" } else { "" };
@@ -182,7 +201,11 @@ impl ScopedBreaker {
         now: Instant,
         jitter: u8,
     ) {
-        if self.is_repeated_by(signature) {
+        // Cancellations are no evidence for failures of another kind, and do not replace it.
+        if self.cause == Cause::Incomplete && cause != self.cause && !self.is_proven {
+            *self = Self::new(self.scope, self.key, cause, now);
+        }
+        if self.is_repeated_by(signature) || (cause == Cause::Incomplete && cause != self.cause) {
             return;
         }
         // A retry goes elsewhere at once, unless its client has merely lost patience.
@@ -253,22 +276,37 @@ impl ScopedBreaker {
     /// Whether a request in the scope avoids the endpoint.
     pub(super) fn diverts(&self, has_affinity: bool, now: Instant) -> bool {
         let is_protected = has_affinity && self.scope.is_wide() && !self.is_proven;
-        self.is_open() && !is_protected && (self.excused_until..self.retry_at).contains(&now)
+        self.is_open()
+            && !self.is_dormant()
+            && !is_protected
+            && (self.excused_until..self.retry_at).contains(&now)
     }
 
     pub(super) fn is_probed_by(&self, signature: &Signature, now: Instant) -> bool {
-        self.is_open() && now >= self.retry_at && !self.is_repeated_by(signature)
+        self.is_open()
+            && !self.is_dormant()
+            && now >= self.retry_at
+            && !self.is_repeated_by(signature)
     }
 
     /// Whether a success closes the breaker. An endpoint that is full, or alone rejects a part of
     /// its requests, still serves those that it accepted earlier. If they ended its backoff, it
     /// would look idle and attract more than its share.
     pub(super) fn is_refuted_by(&self, signature: &Signature, sent_at: Instant) -> bool {
-        let fails_alone = self.scope.is_wide()
-            && self.is_open()
-            && self.comparisons.iter().all(|comparison| comparison.failed_elsewhere == 0);
-        let needs_probe = fails_alone || self.cause == Cause::Full;
+        let fails_alone = self.scope.is_wide() && self.is_open() && !self.fails_elsewhere();
+        let needs_probe =
+            (fails_alone && self.cause != Cause::Incomplete) || self.cause == Cause::Full;
         self.scope.key(signature) == Some(self.key) && (sent_at >= self.failed_at || !needs_probe)
+    }
+
+    /// Whether the breaker only counts incomplete responses, which cancellations may explain.
+    pub(super) fn is_dormant(&self) -> bool {
+        let stands_out = self.failures >= INCOMPLETE_TO_DIVERT && !self.fails_elsewhere();
+        self.cause == Cause::Incomplete && !self.is_proven && !stands_out
+    }
+
+    fn fails_elsewhere(&self) -> bool {
+        self.comparisons.iter().any(|comparison| comparison.failed_elsewhere > 0)
     }
 
     pub(super) fn is_expired(&self, now: Instant) -> bool {

@@ -130,7 +130,7 @@ impl Gossiped for AttributionGossip {
             &Signature { prefix: (row.prefix != 0).then_some(row.prefix), ..row.request };
         let (now, jitter) = (context.now, (context.jitter)());
         match event {
-            Event::Served => _ = scoped.close(signature, now, now),
+            Event::Served => _ = scoped.close(signature, |_| true, now, now),
             Event::Probed => _ = scoped.probe(signature, now, jitter),
             Event::Failed(cause) => scoped.fail(signature, cause, None, now, jitter),
             Event::Proven(scope) => scoped.set_proven(signature, scope, now),

@@ -43,7 +43,7 @@ fn an_earlier_request_ends_a_backoff_only_if_the_failures_are_not_this_endpoints
         state.scoped.avoidance(&attempt(9, 1, now).signature, false, now).is_some()
     };
     assert!(is_avoided_after_success());
-    state.record_elsewhere(&attempt(6, 1, now), false, now, 0);
+    state.record_elsewhere(&attempt(6, 1, now), Some(Cause::Error), now, 0);
     assert!(!is_avoided_after_success());
 }
 
@@ -76,7 +76,7 @@ fn a_peer_learns_of_failures_proofs_and_successes() {
     assert_eq!([1, 9].map(&mut avoided_by_peer), [Some(Scope::Prompt), None]);
     states[0].record_failure(&attempt(2, 1, now), Cause::NotFound, now, 0);
     for prompt in 10..30 {
-        states[0].record_elsewhere(&attempt(prompt, 1, now), true, now, 0);
+        states[0].record_elsewhere(&attempt(prompt, 1, now), None, now, 0);
     }
     assert_eq!(avoided_by_peer(9), Some(Scope::Class));
     states[0].record_success(&attempt(3, 1, now), now, 0);

@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 use super::{
     event::{Event, EventKind},
     fields::Field,
-    json::{Skipped, scalar_end},
+    skip::{Skipped, scalar_end},
 };
 use crate::json::special;
 

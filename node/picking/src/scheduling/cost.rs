@@ -36,7 +36,7 @@
 
 use std::time::Duration;
 
-use super::{Candidate, PickContext};
+use super::{Candidate, PickContext, adapter::AdapterCost, eviction::Eviction};
 use crate::endpoints::{Member, PrefillWork, ProjectedLoad};
 
 /// The cost of a full KV cache.
@@ -126,7 +126,7 @@ impl CandidateLoads {
     }
 
     /// The requests of the average candidate.
-    pub(super) fn mean(self) -> f64 {
+    fn mean(self) -> f64 {
         f64::from(self.requests) / f64::from(self.candidates.max(1))
     }
 
@@ -149,9 +149,34 @@ impl CandidateLoads {
     }
 }
 
+impl PickContext<'_> {
+    /// What the request would cost at the candidate; `None` for a candidate of another view.
+    pub fn cost(&self, candidate: Candidate, among: CandidateLoads) -> Option<RequestCost> {
+        let member = self.member(candidate)?;
+        let work = self.work(candidate);
+        let eviction = Eviction {
+            work,
+            new_conversation: self.is_new_conversation.then_some(self.prompt_tokens),
+            running_requests: if self.is_concurrent { 0.0 } else { among.mean() },
+        };
+        let mut cost = RequestCost {
+            eviction_s: eviction.cost_s(
+                &member.endpoint.state.working_set,
+                &self.working_sets,
+                &self.latency,
+            ),
+            ..RequestCost::at(member, work, among, self)
+        };
+        let adapter = AdapterCost::at(member, self.model);
+        cost.wait_s += adapter.wait_s;
+        cost.eviction_s += adapter.eviction_s;
+        Some(cost)
+    }
+}
+
 impl RequestCost {
     /// The cost of sending `work` to `member`, without that of eviction.
-    pub(super) fn at(
+    fn at(
         member: &Member,
         work: PrefillWork,
         among: CandidateLoads,

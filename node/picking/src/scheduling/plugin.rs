@@ -8,11 +8,6 @@ use std::{
 use convoy_prefix_index::BlockHash;
 use convoy_proto::hot::HeaderList;
 
-use super::{
-    adapter::AdapterCost,
-    cost::{CandidateLoads, RequestCost},
-    eviction::Eviction,
-};
 use crate::{
     endpoints::{
         InFlightRequests, Member, PoolLatency, PrefillWork, ProjectedLoad, View, WorkingSetModel,
@@ -205,29 +200,6 @@ impl<'a> PickContext<'a> {
     /// The prefill work of the prompt at the candidate.
     pub fn work(&self, candidate: Candidate) -> PrefillWork {
         PrefillWork::new(self.uncached_tokens(candidate), self.prompt_tokens)
-    }
-
-    /// What the request would cost at the candidate; `None` for a candidate of another view.
-    pub fn cost(&self, candidate: Candidate, among: CandidateLoads) -> Option<RequestCost> {
-        let member = self.member(candidate)?;
-        let work = self.work(candidate);
-        let eviction = Eviction {
-            work,
-            new_conversation: self.is_new_conversation.then_some(self.prompt_tokens),
-            running_requests: if self.is_concurrent { 0.0 } else { among.mean() },
-        };
-        let mut cost = RequestCost {
-            eviction_s: eviction.cost_s(
-                &member.endpoint.state.working_set,
-                &self.working_sets,
-                &self.latency,
-            ),
-            ..RequestCost::at(member, work, among, self)
-        };
-        let adapter = AdapterCost::at(member, self.model);
-        cost.wait_s += adapter.wait_s;
-        cost.eviction_s += adapter.eviction_s;
-        Some(cost)
     }
 
     /// The last value of the request header `name`, if it is text.

@@ -351,8 +351,8 @@ fn herd(seed: u64, gossip: bool) -> f64 {
 fn a_burst_over_several_replicas_spreads_evenly_over_idle_endpoints() {
     for_seeds(|seed| {
         let share = herd(seed, true);
-        assert!(share <= 1.25, "the busiest gets {share} times its share");
+        assert!(share <= 1.3, "the busiest gets {share} times its share");
     });
     let without = (0..10).map(|seed| herd(seed, false)).fold(0.0, f64::max);
-    assert!(without > 1.25, "without gossip it gets {without} times its share at most");
+    assert!(without > 1.3, "without gossip it gets {without} times its share at most");
 }

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use convoy_formats::{ResponseError, ScannedChunk};
+use convoy_formats::{Api, ResponseError, ScannedChunk};
 use convoy_picking::endpoints::{Attempt, BreakerEvent, Cause, PoolEndpoint, ResponseStat};
 use convoy_proto::hot::HeaderList;
 use convoy_runtime::clock;
@@ -45,10 +45,13 @@ pub(super) struct OutcomeTracker {
     response_chain: Option<ResponseChain>,
     phase: Phase,
     attempt: Attempt,
+    api: Api,
     is_streamed: bool,
     /// The longest plausible time to the first token.
     prefill_max: Duration,
+    has_headers: bool,
     last_token_at: Option<Instant>,
+    has_end_marker: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +68,7 @@ impl OutcomeTracker {
     /// `prompt` must still contain the lookup of this request.
     pub(super) fn new(
         picked: &PickedEndpoint,
+        api: Api,
         is_streamed: bool,
         prompt: &mut PromptScratch,
         sent_at: Instant,
@@ -80,9 +84,12 @@ impl OutcomeTracker {
             sightings: picked.sightings.clone(),
             phase: Phase::Pending,
             attempt: attempt(picked, sent_at),
+            api,
             is_streamed,
             prefill_max,
+            has_headers: false,
             last_token_at: None,
+            has_end_marker: false,
         }
     }
 
@@ -100,7 +107,11 @@ impl OutcomeTracker {
         }
         let status = headers.get(":status").or_else(|| headers.get("status")).unwrap_or_default();
         let code = std::str::from_utf8(status).ok().and_then(|status| status.parse().ok());
+        let is_page = headers.text("content-type").is_some_and(|it| it.starts_with("text/html"));
+        self.has_headers = true;
         let code = match (code, headers.get("grpc-status")) {
+            // A proxy's or a loading server's page, which no client of these APIs can use.
+            (Some(200), None) if is_page && self.generates_text() => 502,
             (None | Some(101 | 200..300), None | Some(b"0")) => return,
             (None | Some(200..300), Some(grpc_status)) => http_status(grpc_status),
             (code, _) => code.unwrap_or_default(),
@@ -145,6 +156,7 @@ impl OutcomeTracker {
         if self.phase == Phase::Ended {
             return;
         }
+        self.has_end_marker |= chunk.is_end;
         if let Some(error) = chunk.error {
             let usual = if error == ResponseError::Server { 500 } else { 400 };
             return self.fail(chunk.error_status.unwrap_or(usual), service, now);
@@ -188,7 +200,16 @@ impl OutcomeTracker {
             self.count_tokens(record, now);
             self.stages().for_each(|endpoint| endpoint.state.stall.on_output());
         }
+        let has_usage = record.response.usage.completion_tokens.is_some();
+        let is_cut_short = self.is_streamed && !self.has_end_marker && !has_usage;
         match std::mem::replace(&mut self.phase, Phase::Ended) {
+            Phase::Pending if self.generates_text() => {
+                confirm(&std::mem::take(&mut self.sightings), service);
+                self.report(Some(Cause::Incomplete), service, now);
+            }
+            Phase::Started(_) if self.generates_text() && is_cut_short => {
+                self.report(Some(Cause::Incomplete), service, now);
+            }
             Phase::Pending | Phase::Started(_) => {
                 confirm(&std::mem::take(&mut self.sightings), service);
                 self.report(None, service, now);
@@ -199,6 +220,11 @@ impl OutcomeTracker {
         if let (Some(chain), Some(prefixes)) = (self.response_chain.take(), &service.prefixes) {
             chain.finish(&self.endpoint, prefixes, now);
         }
+    }
+
+    /// Whether every complete response of the API has output and, if it is streamed, an end marker.
+    fn generates_text(&self) -> bool {
+        matches!(self.api, Api::Completions | Api::Chat | Api::Responses | Api::Messages)
     }
 
     fn count_tokens(&self, record: &RequestRecord, now: Instant) {
@@ -246,14 +272,19 @@ impl OutcomeTracker {
                 if self.is_first_token_overdue(silence, service) {
                     self.withdraw(service);
                     self.report(Some(Cause::Silent), service, now);
-                } else if silence >= WAIT_MIN {
+                    return;
+                }
+                if silence >= WAIT_MIN {
                     self.report(Some(Cause::Abandoned), service, now);
+                }
+                if self.has_headers {
+                    self.report(Some(Cause::Incomplete), service, now);
                 }
             }
             Phase::Started(_) | Phase::Succeeding if silence >= OVERDUE_AFTER => {
                 self.report(Some(Cause::Silent), service, now);
             }
-            Phase::Started(_) => self.report(None, service, now),
+            Phase::Started(_) => self.report(Some(Cause::Incomplete), service, now),
             Phase::Succeeding | Phase::Ended => {}
         }
     }
@@ -275,6 +306,8 @@ impl OutcomeTracker {
         }
         self.count(if code >= 500 { ResponseStat::Failed } else { ResponseStat::Rejected });
         let (cause, detail) = match code {
+            // In this API a request can cause a 404, by naming a response that has expired.
+            404 if self.api == Api::Responses => (Cause::Rejected, Some(ResponseStat::NotFound)),
             404 => (Cause::NotFound, Some(ResponseStat::NotFound)),
             429 => (Cause::Full, Some(ResponseStat::TooManyRequests)),
             503 => (Cause::Full, Some(ResponseStat::Unavailable)),
@@ -307,13 +340,16 @@ impl OutcomeTracker {
         for endpoint in self.stages() {
             match failure {
                 None => endpoint.state.record_success(attempt, now, jitter),
+                Some(Cause::Incomplete) if self.last_token_at.is_some() => {
+                    endpoint.state.record_partial(attempt, now, jitter);
+                }
                 Some(cause) => endpoint.state.record_failure(attempt, cause, now, jitter),
             }
         }
         for member in &service.view.load().members {
             let other = &member.endpoint.state;
             if other.scoped.is_in_use() && !self.stages().any(|stage| stage.state.is_same(other)) {
-                other.record_elsewhere(attempt, failure.is_none(), now, jitter);
+                other.record_elsewhere(attempt, failure, now, jitter);
             }
         }
     }

@@ -259,6 +259,7 @@ impl<'a> PickSteps<'a> {
         let best = endpoint(self.view, decision.first()).ok_or(Rejection::FilteredOut)?;
         let prefill = decision.prefill().and_then(|prefill| endpoint(self.view, prefill));
         pick.is_probe = [best].into_iter().chain(prefill).any(|stage| outcome::is_failing(stage));
+        pick.is_speed_probe = best.state.latency.is_probe_due();
         self.predict_cache_hit(&decision, best, pick)?;
         // The request can no longer be rejected, so plugins and the index may learn of the pick.
         decision.confirm(context);

@@ -70,6 +70,8 @@ pub struct PickRecord {
     pub is_old: bool,
     /// Whether the request is a circuit breaker probe of its decode or prefill endpoint.
     pub is_probe: bool,
+    /// Whether its endpoint seems slow, but was priced like the fastest one to measure it again.
+    pub is_speed_probe: bool,
     /// An endpoint that was skipped because similar requests have failed there.
     pub avoided: Option<(SocketAddr, Avoidance)>,
     /// All zero if the prompt was not parsed.
@@ -180,6 +182,7 @@ impl PickRecord {
             matched_blocks: None,
             is_old: false,
             is_probe: false,
+            is_speed_probe: false,
             avoided: None,
             prompt: PromptLength::default(),
         }

@@ -148,8 +148,9 @@ impl ResponseObserver {
             sent_at,
             clock::now,
         );
-        let outcome =
-            || OutcomeTracker::new(picked, request.wants_stream(), &mut context.prompt, sent_at);
+        let outcome = || {
+            OutcomeTracker::new(picked, api, request.wants_stream(), &mut context.prompt, sent_at)
+        };
 
         Self {
             in_flight: Some(in_flight),

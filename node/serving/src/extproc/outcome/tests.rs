@@ -16,6 +16,7 @@ use crate::{
 
 const TOKEN: &str = "data: {\"choices\":[{\"text\":\"word \"}]}\n\n";
 const ERROR: &str = "data: {\"error\":{\"message\":\"x\",\"code\":500}}\n\n";
+const DONE: &str = "data: [DONE]\n\n";
 const KEEP_ALIVE: &str = ": keep-alive\n\n";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,10 +24,12 @@ enum Reply {
     Tokens,
     Status(&'static str),
     ErrorEvent,
+    /// The body ends after these events.
+    CutShort(&'static [&'static str]),
     /// The server sends these events, and the client gives up after so many milliseconds.
     GivenUp(&'static [&'static str], u64),
 }
-use Reply::{ErrorEvent, GivenUp, Status, Tokens};
+use Reply::{CutShort, ErrorEvent, GivenUp, Status, Tokens};
 
 const HANGS: [Reply; 3] =
     [GivenUp(&[], 3000), GivenUp(&[KEEP_ALIVE], 3000), GivenUp(&[TOKEN], 3000)];
@@ -36,6 +39,7 @@ struct Pool {
     endpoints: Vec<Arc<PoolEndpoint>>,
     now: Instant,
     model: &'static str,
+    path: &'static str,
     user_agent: String,
     is_streamed: bool,
     prompts: usize,
@@ -67,6 +71,7 @@ impl Pool {
             endpoints,
             now,
             model: "m",
+            path: "/v1/completions",
             user_agent,
             is_streamed: true,
             prompts: 0,
@@ -88,17 +93,18 @@ impl Pool {
     fn request(&mut self, prompt: &str, reply: impl Fn(usize) -> Reply) -> usize {
         self.now += Duration::from_millis(50);
         let (model, stream, agent) = (self.model, self.is_streamed, self.user_agent.clone());
-        let body = format!(r#"{{"model":"{model}","prompt":"{prompt}","stream":{stream}}}"#);
+        let key = if self.path == "/v1/responses" { "input" } else { "prompt" };
+        let body = format!(r#"{{"model":"{model}","{key}":"{prompt}","stream":{stream}}}"#);
         let envoy = CallingGateway { allows_early_close: true, ..CallingGateway::default() };
         let mut exchange =
             Exchange::new(envoy, self.context.service.admit_stream().err(), self.now);
-        let request =
-            messages::request(&[(":path", "/v1/completions"), ("user-agent", &agent)], body);
+        let request = messages::request(&[(":path", self.path), ("user-agent", &agent)], body);
         let picked = request.map(|message| self.send(&mut exchange, &message))[1].unwrap();
         let ok = || messages::response_headers(&[(":status", "200")], MORE);
         let response = match reply(picked) {
             _ if self.flow == Flow::Finished => Vec::new(),
-            Tokens => vec![ok(), messages::response_body(TOKEN, END)],
+            Tokens => vec![ok(), messages::response_body([TOKEN, DONE].concat(), END)],
+            CutShort(events) => vec![ok(), messages::response_body(events.concat(), END)],
             ErrorEvent => vec![ok(), messages::response_body(ERROR, END)],
             Status(status) => vec![messages::response_headers(&[(":status", status)], END)],
             GivenUp([], _) => Vec::new(),
@@ -182,6 +188,38 @@ fn a_server_that_lacks_one_model_keeps_the_others() {
     pool.model = "m";
     assert!(homes.contains(&0) && pool.ejected().is_empty());
     assert_eq!(pool.turns(12, 1, |_| Tokens), homes);
+}
+
+#[test]
+fn a_404_in_the_responses_api_is_not_taken_for_a_missing_model() {
+    let mut pool = Pool { path: "/v1/responses", ..Pool::new(4) };
+    pool.sent_to_first(20, Status("404"));
+    let summary = pool.endpoints[0].state.scoped.summary(pool.now).unwrap();
+    assert_eq!((summary.cause, summary.is_proven), (Cause::Rejected, false));
+}
+
+/// Responses that begin with 200, and then end or are reset.
+const BROKEN: [Reply; 4] =
+    [CutShort(&[]), CutShort(&[TOKEN]), GivenUp(&[KEEP_ALIVE], 50), GivenUp(&[TOKEN], 50)];
+
+#[test]
+fn a_server_that_alone_breaks_off_its_responses_is_ejected_until_it_completes_them() {
+    for reply in BROKEN {
+        let mut pool = Pool::new(4);
+        let sent = pool.sent_to_first(400, reply);
+        assert!(sent <= 20, "{reply:?}: {sent}");
+        assert_eq!(pool.ejected(), [0], "{reply:?}");
+        pool.sent_to_first(400, Tokens);
+        assert!(pool.sent_to_first(100, Tokens) >= 10, "{reply:?}");
+    }
+}
+
+#[test]
+fn responses_that_break_off_everywhere_move_no_conversation() {
+    for reply in BROKEN {
+        check_that_nobody_moves("m", reply, |_| conversation(99, 0));
+        check_that_nobody_moves("m", reply, |number| conversation(100 + number, 0));
+    }
 }
 
 #[test]
