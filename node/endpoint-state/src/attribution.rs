@@ -202,6 +202,11 @@ impl ScopedBreakers {
         self.any(signature, now, |breaker| !breaker.is_dormant())
     }
 
+    /// Whether similar requests have failed here and at every other endpoint that got one.
+    pub fn fails_everywhere(&self, signature: &Signature, now: Instant) -> bool {
+        self.any(signature, now, ScopedBreaker::fails_everywhere)
+    }
+
     /// The strongest reason for which more than single conversations avoid the endpoint.
     pub fn summary(&self, now: Instant) -> Option<Avoidance> {
         let table = self.table.load();

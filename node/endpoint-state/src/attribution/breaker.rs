@@ -305,6 +305,13 @@ impl ScopedBreaker {
         self.cause == Cause::Incomplete && !self.is_proven && !stands_out
     }
 
+    /// Whether other endpoints fail the scope's requests, too, and none has served one.
+    pub(super) fn fails_everywhere(&self) -> bool {
+        self.cause != Cause::Incomplete
+            && self.fails_elsewhere()
+            && self.comparisons.iter().all(|comparison| comparison.served_elsewhere == 0)
+    }
+
     fn fails_elsewhere(&self) -> bool {
         self.comparisons.iter().any(|comparison| comparison.failed_elsewhere > 0)
     }

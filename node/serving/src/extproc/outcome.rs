@@ -9,7 +9,9 @@ use std::{
 };
 
 use convoy_formats::{Api, ResponseError, ScannedChunk};
-use convoy_picking::endpoints::{Attempt, BreakerEvent, Cause, PoolEndpoint, ResponseStat};
+use convoy_picking::endpoints::{
+    Attempt, BreakerEvent, Cause, PoolEndpoint, ResponseStat, Signature,
+};
 use convoy_proto::hot::HeaderList;
 use convoy_runtime::clock;
 use smallvec::SmallVec;
@@ -343,6 +345,7 @@ impl OutcomeTracker {
                 Some(Cause::Incomplete) if self.last_token_at.is_some() => {
                     endpoint.state.record_partial(attempt, now, jitter);
                 }
+                Some(_) if is_useless_probe(endpoint, &attempt.signature, service, now) => {}
                 Some(cause) => endpoint.state.record_failure(attempt, cause, now, jitter),
             }
         }
@@ -386,7 +389,7 @@ pub(super) fn sent(
     for endpoint in picked.stages() {
         endpoint.state.responses.add(ResponseStat::Sent, 1);
         // A request without a body does not exercise the engine, so it cannot be a probe.
-        if has_body {
+        if has_body && !is_useless_probe(endpoint, &picked.signature, service, now) {
             endpoint.state.record_sent(&picked.signature, now, fastrand::u8(..));
             if !observed {
                 assume_success(endpoint, &attempt(picked, now), now);
@@ -396,6 +399,20 @@ pub(super) fn sent(
     if !observed {
         confirm(&picked.sightings, service);
     }
+}
+
+/// Whether `endpoint` is ejected, and the request would fail anywhere. Such requests must not use
+/// up its probes, or one client could keep a server that has recovered out of the pool.
+fn is_useless_probe(
+    endpoint: &PoolEndpoint,
+    signature: &Signature,
+    service: &PoolService,
+    now: Instant,
+) -> bool {
+    let is_witness = |other: &PoolEndpoint| {
+        !is_failing(other) && other.state.scoped.fails_everywhere(signature, now)
+    };
+    is_failing(endpoint) && service.view.load().members.iter().any(|it| is_witness(&it.endpoint))
 }
 
 pub(super) fn is_failing(endpoint: &PoolEndpoint) -> bool {

@@ -57,6 +57,9 @@ async fn predicted_hits(picker: &Epp) -> f64 {
 #[tokio::test]
 async fn a_prompt_of_any_format_goes_where_it_went_before() {
     let route = Route::start(Bootstrap::default(), 1, 4, &[]).await;
+    // An endpoint that has not been scraped yet loses to the others, whatever it has cached.
+    let all_known = |ready| ready >= 4.0;
+    route.pickers[0].wait_for_metric("llm_d_epp_ready_endpoints", all_known).await.unwrap();
     let mut sent = 0;
     for (path, content_type, body) in requests() {
         let mut before = predicted_hits(&route.pickers[0]).await;

@@ -215,6 +215,20 @@ fn a_server_that_alone_breaks_off_its_responses_is_ejected_until_it_completes_th
 }
 
 #[test]
+fn requests_that_fail_everywhere_do_not_use_up_the_probes_of_an_ejected_server() {
+    let mut pool = Pool::new(4);
+    pool.sent_to_first(400, Status("500"));
+    assert_eq!(pool.ejected(), [0]);
+    pool.model = "nobody's";
+    for _ in 0..300 {
+        let question = pool.question();
+        pool.request(&question, |_| Status("500"));
+    }
+    pool.model = "m";
+    assert!(pool.sent_to_first(40, Tokens) > 0);
+}
+
+#[test]
 fn responses_that_break_off_everywhere_move_no_conversation() {
     for reply in BROKEN {
         check_that_nobody_moves("m", reply, |_| conversation(99, 0));
