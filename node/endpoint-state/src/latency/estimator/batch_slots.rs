@@ -54,6 +54,8 @@ pub(super) struct BatchSlotEstimator {
     scraped_at: Option<Instant>,
     /// The running requests of the last scrape.
     running: u32,
+    /// The most that any scrape has shown.
+    running_peak: u32,
     /// The sum of the waiting requests since `running` changed.
     waiting: u32,
     /// Whether the last scrape showed more running requests than the estimate, and no queue.
@@ -78,7 +80,7 @@ impl BatchSlotEstimator {
         let earlier = if running == self.running { self.waiting } else { 0 };
         let is_queue = running > 0 && waiting > 0 && !is_explained;
         self.waiting = if is_queue { earlier.saturating_add(waiting) } else { 0 };
-        self.running = running;
+        (self.running, self.running_peak) = (running, self.running_peak.max(running));
 
         let is_exceeded =
             waiting == 0 && self.counts.median().is_some_and(|count| f64::from(running) > count);
@@ -93,14 +95,15 @@ impl BatchSlotEstimator {
     }
 
     /// The number of batch slots, in a pool whose busiest engine runs `running_max` requests. What
-    /// one scrape suggests holds only until the next.
+    /// one scrape suggests holds only until the next, and only if the engine has never run more.
     pub(super) fn estimate(&self, running_max: u32, now: Instant) -> Option<u32> {
         if !self.has_queued_within(EXPIRY, now) {
             return None;
         }
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it was a u32")]
         let learned = self.counts.median().map(|count| count as u32);
-        let slots = learned.or(self.has_queue().then_some(self.running))?;
+        let is_at_limit = self.has_queue() && self.running == self.running_peak;
+        let slots = learned.or(is_at_limit.then_some(self.running))?;
         Some(slots + u32::from(running_max > slots && !self.has_queued_within(PROBE_AFTER, now)))
     }
 
@@ -155,6 +158,7 @@ mod tests {
         assert_eq!(estimate(&[(4, 1); 2], false), None);
         assert_eq!(estimate(&[(4, 1), (5, 1), (6, 1)], false), None);
         assert_eq!(estimate(&[(1, 9), (10, 0)], false), None);
+        assert_eq!(estimate(&[(7, 0), (3, 4)], false), None);
         assert_eq!(estimate(&[(4, 9); 5], true), None);
     }
 
