@@ -17,6 +17,10 @@ use crate::{
     simulation::gateway::MODEL,
 };
 
+/// A server that has hung never responds to what it got meanwhile, and those requests count as its
+/// load until their clients give up.
+const ODD_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A client that cancels a stream has read some of its tokens by then.
 pub(super) const CANCEL_AFTER: Duration = Duration::from_millis(200);
 
@@ -53,13 +57,14 @@ impl Call {
     /// A request of an odd client, all of whose prompts begin with `system_prompt`.
     pub(super) fn odd(client: OddClient, system_prompt: &str, random: &mut fastrand::Rng) -> Self {
         let call = Self::ordinary(system_prompt.to_owned() + &text(20, random), random);
+        let timeout = Some(ODD_TIMEOUT);
         match client {
-            OddClient::FailsEverywhere(failure) => Self { failure: Some(failure), ..call },
+            OddClient::FailsEverywhere(failure) => Self { failure: Some(failure), timeout, ..call },
             OddClient::UnknownModel => {
-                Self { model: "unknown", failure: Some(Failure::Status(404)), ..call }
+                Self { model: "unknown", failure: Some(Failure::Status(404)), timeout, ..call }
             }
             OddClient::CancelsStreams | OddClient::AllCancelStreams => {
-                Self { cancels_after: Some(CANCEL_AFTER), ..call }
+                Self { cancels_after: Some(CANCEL_AFTER), timeout, ..call }
             }
             OddClient::GivesUp => {
                 Self { timeout: Some(Duration::from_millis(random.u64(1..10))), ..call }
