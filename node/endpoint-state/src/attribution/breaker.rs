@@ -95,7 +95,7 @@ impl Cause {
         match self {
             Self::Abandoned => scope <= Scope::Conversation,
             Self::Incomplete => scope.is_wide(),
-            _ => true,
+            Self::Error | Self::Rejected | Self::NotFound | Self::Full | Self::Silent => true,
         }
     }
 }
