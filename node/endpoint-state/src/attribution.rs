@@ -89,8 +89,8 @@ impl EndpointState {
         self.record_output(attempt, |_| true, now, jitter);
     }
 
-    /// Records a response that broke off while it delivered tokens. Unless this endpoint alone
-    /// is known to do that, its client has cancelled it, and the tokens are a success.
+    /// Records a response that broke off while it delivered tokens, or ended without any. Unless this
+    /// endpoint alone is known to do that, its client is the cause, and it is a success.
     pub fn record_partial(&self, attempt: &Attempt, now: Instant, jitter: u8) {
         let is_incomplete = |breaker: &ScopedBreaker| breaker.cause == Cause::Incomplete;
         if !self.scoped.any(&attempt.signature, now, |it| is_incomplete(it) && it.is_proven) {

@@ -53,7 +53,8 @@ pub(super) struct OutcomeTracker {
     prefill_max: Duration,
     has_headers: bool,
     last_token_at: Option<Instant>,
-    has_end_marker: bool,
+    /// Whether the response has reached its end marker, or has ended without any output.
+    has_ended: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +92,7 @@ impl OutcomeTracker {
             prefill_max,
             has_headers: false,
             last_token_at: None,
-            has_end_marker: false,
+            has_ended: false,
         }
     }
 
@@ -158,7 +159,7 @@ impl OutcomeTracker {
         if self.phase == Phase::Ended {
             return;
         }
-        self.has_end_marker |= chunk.is_end;
+        self.has_ended |= chunk.is_end;
         if let Some(error) = chunk.error {
             let usual = if error == ResponseError::Server { 500 } else { 400 };
             return self.fail(chunk.error_status.unwrap_or(usual), service, now);
@@ -203,9 +204,10 @@ impl OutcomeTracker {
             self.stages().for_each(|endpoint| endpoint.state.stall.on_output());
         }
         let has_usage = record.response.usage.completion_tokens.is_some();
-        let is_cut_short = self.is_streamed && !self.has_end_marker && !has_usage;
+        let is_cut_short = self.is_streamed && !self.has_ended && !has_usage;
         match std::mem::replace(&mut self.phase, Phase::Ended) {
             Phase::Pending if self.generates_text() => {
+                self.has_ended = true;
                 confirm(&std::mem::take(&mut self.sightings), service);
                 self.report(Some(Cause::Incomplete), service, now);
             }
@@ -342,7 +344,7 @@ impl OutcomeTracker {
         for endpoint in self.stages() {
             match failure {
                 None => endpoint.state.record_success(attempt, now, jitter),
-                Some(Cause::Incomplete) if self.last_token_at.is_some() => {
+                Some(Cause::Incomplete) if self.last_token_at.is_some() || self.has_ended => {
                     endpoint.state.record_partial(attempt, now, jitter);
                 }
                 Some(_) if is_useless_probe(endpoint, &attempt.signature, service, now) => {}
