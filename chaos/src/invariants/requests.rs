@@ -55,7 +55,7 @@ pub(super) fn pick_is_in_pool(reply: &Reply) -> Check {
     Ok(())
 }
 
-/// G1: an endpoint with a known load is preferred to one that shows no sign of life.
+/// G1: an endpoint that is known to be idle is preferred to one that shows no sign of life.
 pub(super) fn pick_prefers_known_load(reply: &Reply, age_max: Duration) -> Check {
     let Reply { replica, outcome, unreachable_for, .. } = reply;
     ensure!(

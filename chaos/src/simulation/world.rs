@@ -346,11 +346,12 @@ impl ClusterSimulation {
         let (view, now) = (running.service.view.load(), convoy_runtime::clock::now());
         let mut others = view.members.iter().filter(|other| other.ready);
         // An alternative does not count if it has just become unreachable, which the replica may
-        // already know, or if its circuit breaker is still open.
+        // already know, if it has requests, or if its circuit breaker is still open.
         let knows_another = others.any(|other| {
             let address = other.endpoint.key.address;
             address != *picked
                 && other.load(now, self.checker.limits.load_age_max).is_some()
+                && other.endpoint.state.load.in_flight().requests == 0
                 && !self.unreachable.contains_key(&address)
                 && other.endpoint.state.breaker.allows(now)
         });
