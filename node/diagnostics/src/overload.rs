@@ -59,7 +59,6 @@ impl OverloadDetector {
 /// A condition with hysteresis in time, so that one that comes and goes is reported steadily.
 #[derive(Debug, Default)]
 struct Debounced {
-    
     present_rounds: u32,
     absent_rounds: u32,
 }
@@ -68,7 +67,7 @@ impl Debounced {
     fn update(&mut self, is_present: bool) {
         if is_present {
             let present_rounds = self.present_rounds.saturating_add(1);
-            *self = Self {  present_rounds, absent_rounds: 0 };
+            *self = Self { present_rounds, absent_rounds: 0 };
         } else if self.absent_rounds + 1 < RECOVERY_ROUNDS {
             self.absent_rounds += 1;
         } else {
@@ -79,8 +78,6 @@ impl Debounced {
     fn is_reported(&self) -> bool {
         self.present_rounds >= ONSET_ROUNDS
     }
-
-    
 }
 
 fn thrashing() -> Finding {
@@ -91,7 +88,9 @@ fn thrashing() -> Finding {
 
 fn recovering(demand: &PoolDemand) -> Finding {
     let percent = demand.ratio() * 100.0;
-    kinds::OVERLOADED.finding(format!("was overloaded seconds ago; demand is now {percent:.0}% of the KV caches"))
+    kinds::OVERLOADED.finding(format!(
+        "was overloaded seconds ago; demand is now {percent:.0}% of the KV caches"
+    ))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "thousands of servers at most")]

@@ -78,7 +78,8 @@ fn the_finding_ends_once_demand_has_stayed_low() {
 #[test]
 fn a_pool_that_is_recovering_is_reported_with_its_current_demand() {
     let mut detector = OverloadDetector::default();
-    let [.., last] = [6.0, 6.0, 6.0, 1.0].map(|it| detector.evaluate(&AGENTS, &demand(it, 0), true));
+    let [.., last] =
+        [6.0, 6.0, 6.0, 1.0].map(|it| detector.evaluate(&AGENTS, &demand(it, 0), true));
     let expected = "was overloaded seconds ago; demand is now 25% of the KV caches";
     assert_eq!(last, [kinds::OVERLOADED.finding(expected)]);
 }

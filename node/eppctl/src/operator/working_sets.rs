@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn an_unknown_capacity_is_not_shown_as_an_empty_cache() {
-        let expected = "working set: capacity unknown; admission off; demand 0%; prefill backlog 0.0s\n";
+        let expected =
+            "working set: capacity unknown; admission off; demand 0%; prefill backlog 0.0s\n";
         assert_eq!(text_of(&WorkingSetStatus::default()), expected);
     }
 }

@@ -238,7 +238,7 @@ pub trait Scorer: Send + Sync + fmt::Debug {
         NOISE
     }
 
-    /// Whether the scores are derived from the [`RequestCost`].
+    /// Whether the scores are derived from the [`RequestCost`](super::RequestCost).
     fn uses_cost(&self) -> bool {
         false
     }
